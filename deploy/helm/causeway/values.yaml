@@ -151,6 +151,9 @@ podMonitor:
   # The time between two scrapes.
   interval: 30s
 
+# Routes may use backends of another namespace only if a ReferenceGrant there allows it.
+requireReferenceGrants: false
+
 # Installs the definitions of AccessPolicy, Route, Export, Link and Attestor (causeway.mesh).
 definitions: true
 # Installs those of ServiceExport and ServiceImport (multicluster.x-k8s.io). Turn it off where another product has installed them.

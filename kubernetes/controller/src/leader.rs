@@ -32,6 +32,8 @@ pub(crate) struct Leader {
     pub(crate) sidecar: causeway_inject::Settings,
     /// Whether gateways keep their data when their pods are replaced.
     pub(crate) persistent: bool,
+    /// Whether backends of routes in other namespaces need a ReferenceGrant.
+    pub(crate) reference_grants: resources::GrantPolicy,
 }
 
 impl Leader {

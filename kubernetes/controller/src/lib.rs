@@ -53,6 +53,7 @@ mod webhook;
 pub use domain::cluster_domain;
 pub use external::{Exposure, NodeAddress};
 pub use prepare::Prepare;
+pub use resources::GrantPolicy;
 
 use admin::AdminApi;
 use anyhow::{Context, Result};
@@ -116,6 +117,8 @@ pub struct ControllerConfig {
     pub persistent: bool,
     /// Whether nodes have an agent, which installs capture rules where pods may not.
     pub agents: bool,
+    /// Whether backends of routes in other namespaces need a ReferenceGrant.
+    pub reference_grants: GrantPolicy,
 }
 
 impl Installation {
@@ -264,8 +267,17 @@ async fn start(
     let zone = clusterset::serve(client.clone(), imports::resource(), listen, tasks.clone());
     tasks.spawn_critical("names of the cluster set (DNS)", zone);
     tasks.spawn("addresses", until_stopped(Box::pin(outside.keep(admin.clone()))));
-    let leader =
-        Leader { client, place, admin, events, services, exported, sidecar, persistent: config.persistent };
+    let leader = Leader {
+        client,
+        place,
+        admin,
+        events,
+        services,
+        exported,
+        sidecar,
+        persistent: config.persistent,
+        reference_grants: config.reference_grants,
+    };
     Box::pin(leader.run(tasks.cancelled())).await;
     Ok(())
 }

@@ -2,7 +2,9 @@
 
 #![forbid(unsafe_code)]
 
-use causeway_controller::{ControllerConfig, Exposure, Installation, NodeAddress, Prepare, cluster_domain};
+use causeway_controller::{
+    ControllerConfig, Exposure, GrantPolicy, Installation, NodeAddress, Prepare, cluster_domain,
+};
 use causeway_inject::Settings;
 use causeway_runtime::LogFormat;
 use clap::{Parser, Subcommand};
@@ -124,6 +126,9 @@ struct RunArgs {
     /// Nodes have an agent, which installs capture rules where pods may not
     #[arg(long)]
     agents: bool,
+    /// Whether backends of routes in other namespaces need a ReferenceGrant
+    #[arg(long, value_enum, default_value = "ignore")]
+    reference_grants: GrantPolicy,
 }
 
 #[derive(clap::Args)]
@@ -197,6 +202,7 @@ fn run(args: RunArgs) -> anyhow::Result<()> {
     };
     let config = ControllerConfig {
         context: args.context,
+        reference_grants: args.reference_grants,
         ips: args.common.pod_ips.clone(),
         sidecar,
         persistent: args.persistent,

@@ -6,6 +6,8 @@ mod declared;
 mod objects;
 mod proxies;
 
+#[cfg(test)]
+pub(crate) use declared::DeclaredService;
 pub(crate) use declared::DeclaredServices;
 
 use crate::clusterset::{Export, ExportedServices};

@@ -10,12 +10,16 @@
 mod apply;
 mod conditions;
 mod gateway_api;
+mod grants;
 mod record;
+mod references;
+mod routes;
 mod services;
 mod sources;
 mod translate;
 
 pub(crate) use apply::rejected;
+pub use grants::GrantPolicy;
 pub(crate) use sources::{EXPORT, SERVICE_EXPORT, Source};
 pub(crate) use translate::{document, document_id, spec};
 
@@ -32,6 +36,7 @@ use causeway_gateway::admin::api::Link;
 use conditions::{Outcome, status};
 use futures_util::StreamExt;
 use futures_util::stream::select_all;
+use grants::ReferenceGrants;
 use http::Method;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::{Timestamp, Unit};
@@ -41,8 +46,10 @@ use kube::runtime::watcher::{Config, Event};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, Resource, ResourceExt};
 use record::{Origins, Record};
+use references::ResolvedRoute;
 use serde_json::{Map, Value, json};
 use sources::{Form, SERVICE, SOURCES};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
@@ -71,6 +78,8 @@ type ObjectId = (usize, ObjectKey);
 /// An object with what has become of it.
 struct Stored {
     object: DynamicObject,
+    /// For a route, once the objects that it refers to are listed.
+    route: Option<ResolvedRoute>,
     /// When it is applied next, and how often that was done without success.
     due: Instant,
     tries: u32,
@@ -78,7 +87,7 @@ struct Stored {
 
 impl Stored {
     fn new(object: DynamicObject) -> Self {
-        Self { object, due: Instant::now(), tries: 0 }
+        Self { object, route: None, due: Instant::now(), tries: 0 }
     }
 
     fn tried(&mut self, is_settled: bool) {
@@ -91,9 +100,16 @@ impl Stored {
             self.tries = (self.tries + 1).min(8);
         }
     }
-}
 
-impl Stored {
+    /// The object as it is translated; `None` for a route whose references are not resolved yet.
+    fn resolved(&self, source: &Source) -> Option<Cow<'_, DynamicObject>> {
+        if !source.is_route() {
+            return Some(Cow::Borrowed(&self.object));
+        }
+        let data = json!({ "spec": self.route.as_ref()?.spec });
+        Some(Cow::Owned(DynamicObject { types: None, metadata: self.object.metadata.clone(), data }))
+    }
+
     /// In which part of all objects it is.
     fn part(&self) -> u32 {
         let mut hasher = DefaultHasher::new();
@@ -119,6 +135,7 @@ struct Resources {
     record: Record,
     proxies: ProxyAdmission,
     services: Declared,
+    grants: ReferenceGrants,
     conflicts: Conflicts,
     began: Instant,
 }
@@ -133,6 +150,7 @@ pub(crate) async fn run(leader: &Leader, mut conflicting: watch::Receiver<Confli
     });
     let mut events = select_all(watched);
     let mut resources = Resources::new(leader);
+    let mut grants = resources.grants.watch(leader.client.clone());
     let mut services = leader.services.clone();
     services.mark_changed();
     let mut next = Instant::now() + LOOK;
@@ -154,6 +172,11 @@ pub(crate) async fn run(leader: &Leader, mut conflicting: watch::Receiver<Confli
                 if resources.is_changed {
                     next = next.min(Instant::now() + GATHER);
                 }
+            }
+            Some(event) = grants.next() => {
+                resources.grants.update(event);
+                resources.is_changed = true;
+                next = next.min(Instant::now() + GATHER);
             }
             Ok(()) = conflicting.changed() => {
                 resources.take_conflicts(conflicting.borrow_and_update().clone());
@@ -190,6 +213,7 @@ impl Resources {
             record: Record::new(client.clone(), place.clone()),
             proxies: ProxyAdmission::new(leader),
             services: None,
+            grants: ReferenceGrants::new(leader.reference_grants),
             conflicts: Conflicts::default(),
             began: Instant::now(),
             client,
@@ -236,6 +260,9 @@ impl Resources {
 
     /// Brings the registry to what the objects say, as far as that is not done yet.
     async fn settle(&mut self) -> Result<()> {
+        if self.is_changed {
+            self.resolve_routes();
+        }
         let now = Instant::now();
         if self.is_changed || self.objects.values().any(|stored| stored.due <= now) {
             self.apply_objects().await?;
@@ -263,17 +290,25 @@ impl Resources {
         let now = Instant::now();
         for (id, stored) in &self.objects {
             let source = &SOURCES[id.0];
-            let spec = match spec(source, &stored.object) {
-                Ok(None) => continue,
+            let (about, is_due) = (document_id(source, &stored.object), stored.due <= now);
+            let Some(object) = stored.resolved(source) else {
+                // what the previous controller applied stays until then
+                claims.entry(about).or_insert_with(|| id.clone());
+                continue;
+            };
+            let spec = match spec(source, &object) {
+                // the status of a route without usable parents has to be updated, too
+                Ok(None) => {
+                    outcomes.extend(is_due.then(|| (id.clone(), Outcome::default())));
+                    continue;
+                }
                 Ok(Some(spec)) => Ok(spec),
                 Err(rejection) => Err(rejection),
             };
-            let about = document_id(source, &stored.object);
             let spec = match claims.get(&about) {
                 None => self.exportable(id).and(spec),
                 Some(first) => Err(conflict(&about, first)),
             };
-            let is_due = stored.due <= now;
             match spec {
                 Ok(spec) if is_due => documents.push((id.clone(), about.clone(), spec)),
                 Err(rejection) if is_due => {
@@ -290,7 +325,10 @@ impl Resources {
         outcomes.extend(self.apply(documents).await?);
         // an object whose status cannot be written is not in the way of others
         let mut failed = None;
-        for (id, outcome) in outcomes {
+        for (id, mut outcome) in outcomes {
+            if let Some(Stored { route: Some(route), .. }) = self.objects.get(&id) {
+                outcome.unresolved = route.unresolved.clone();
+            }
             let told = self.tell(&id, &outcome).await;
             if let Some(stored) = self.objects.get_mut(&id) {
                 stored.tried(matches!(told, Ok(true)) && outcome.is_settled());
@@ -392,6 +430,11 @@ impl Resources {
                 rejection.message
             );
             self.events.warn(object.object_ref(&resource), "Rejected", &rejection.message);
+        }
+        let unresolved = &outcome.unresolved;
+        let backend = unresolved.backend.as_ref().map(|problem| &problem.message);
+        if let Some(message) = backend.or(unresolved.parents.values().next()) {
+            self.events.warn(object.object_ref(&resource), "UnresolvedReference", message);
         }
         let version = object.resource_version();
         let patch = Patch::Merge(json!({ "metadata": { "resourceVersion": version }, "status": status }));

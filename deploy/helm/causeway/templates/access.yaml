@@ -32,6 +32,9 @@ rules:
     verbs: [patch]
   - { apiGroups: [gateway.networking.k8s.io], resources: [httproutes, grpcroutes], verbs: [get, list, watch] }
   - { apiGroups: [gateway.networking.k8s.io], resources: [httproutes/status, grpcroutes/status], verbs: [patch] }
+  {{- if .Values.requireReferenceGrants }}
+  - { apiGroups: [gateway.networking.k8s.io], resources: [referencegrants], verbs: [list, watch] }
+  {{- end }}
   - { apiGroups: [""], resources: [events], verbs: [create] }
   # pods that were made while the webhook was being installed are replaced once
   - { apiGroups: [""], resources: [pods/eviction], verbs: [create] }

@@ -144,6 +144,9 @@ spec:
             {{- if .Values.agent.enabled }}
             - --agents
             {{- end }}
+            {{- if .Values.requireReferenceGrants }}
+            - --reference-grants=require
+            {{- end }}
           env: *place
           ports:
             - { name: webhook, containerPort: 7450 }

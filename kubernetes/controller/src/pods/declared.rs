@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct DeclaredService {
     /// As the mesh writes them: `80/http`.
     pub(crate) ports: Vec<String>,
+    /// The numbers of the ports that have names.
+    pub(crate) port_names: BTreeMap<String, u16>,
     /// Why nobody can call it there; nothing if somebody can.
     pub(crate) obstacle: Option<&'static str>,
     /// Whether it can never be exported.
@@ -42,7 +44,12 @@ impl PodServices {
             let all = own.into_iter().chain(targets.into_iter().filter(|_| service.is_headless));
             all.map(|target| service.written(port, target)).collect::<Vec<_>>()
         });
+        let named = service.ports.iter().filter(|port| !port.name.is_empty()).map(|port| {
+            let target = self.slices_of(key).find_map(|slice| slice.target(port));
+            (port.name.clone(), target.filter(|_| service.is_headless).unwrap_or(port.number))
+        });
         Some(DeclaredService {
+            port_names: named.collect(),
             ports: ports.collect(),
             obstacle: self.obstacle(key),
             is_external: service.is_external,

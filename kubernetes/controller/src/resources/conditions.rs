@@ -1,6 +1,7 @@
 //! What the status of an object says, in the terms of its API.
 
 use super::gateway_api::is_parent;
+use super::references::UnresolvedRefs;
 use super::sources::Form;
 use super::translate::Rejection;
 use causeway_gateway::admin::api::Warning;
@@ -20,12 +21,14 @@ pub(crate) struct Outcome {
     pub(crate) pending: Option<String>,
     /// In what other clusters export the same service differently.
     pub(crate) conflicts: Vec<&'static str>,
+    /// The references that were left out of a route.
+    pub(crate) unresolved: UnresolvedRefs,
 }
 
 impl Outcome {
     /// Whether nothing is left to do or to wait for.
     pub(crate) fn is_settled(&self) -> bool {
-        *self == Self { conflicts: self.conflicts.clone(), ..Self::default() }
+        self.rejection.is_none() && self.warnings.is_empty() && self.pending.is_none()
     }
 }
 
@@ -104,9 +107,10 @@ fn conditions(form: Form, outcome: &Outcome) -> Vec<Condition> {
         };
         rejection.map(refusal)
     };
-    let resolved = || match warning {
-        Some(warning) => Condition::no("ResolvedRefs", &warning.reason, &warning.message),
-        None => Condition::yes("ResolvedRefs", "ResolvedRefs"),
+    let resolved = || match (&outcome.unresolved.backend, warning) {
+        (Some(problem), _) => Condition::no("ResolvedRefs", &problem.reason, &problem.message),
+        (None, Some(warning)) => Condition::no("ResolvedRefs", &warning.reason, &warning.message),
+        (None, None) => Condition::yes("ResolvedRefs", "ResolvedRefs"),
     };
     match form {
         Form::Document => {
@@ -144,17 +148,19 @@ fn conditions(form: Form, outcome: &Outcome) -> Vec<Condition> {
 
 /// What is said of a route of the Gateway API at one of its parents, by its place among those that are Services.
 fn conditions_at_parent(outcome: &Outcome, place: usize) -> Vec<Condition> {
-    let own = format!("spec.parentRefs[{place}].");
+    // The registry numbers only the parents that it was given.
+    let left_out = &outcome.unresolved.parents;
+    let own = format!("spec.parentRefs[{}].", place - left_out.range(..place).count());
     let unknown = outcome.warnings.iter().find(|warning| warning.path.starts_with(&own));
+    let unknown = left_out.get(&place).or(unknown.map(|warning| &warning.message));
     let backend = outcome.warnings.iter().find(|warning| !warning.path.starts_with("spec.parentRefs["));
     let accepted = match (&outcome.rejection, unknown) {
         (Some(rejection), _) => Condition::no("Accepted", "UnsupportedValue", &rejection.message),
-        (None, Some(warning)) => Condition::no("Accepted", "NoMatchingParent", &warning.message),
+        (None, Some(message)) => Condition::no("Accepted", "NoMatchingParent", message),
         (None, None) => Condition::yes("Accepted", "Accepted"),
     };
-    let kind = outcome.rejection.as_ref().filter(|rejection| rejection.reason == "invalid-kind");
-    let resolved = match (kind, backend) {
-        (Some(rejection), _) => Condition::no("ResolvedRefs", "InvalidKind", &rejection.message),
+    let resolved = match (&outcome.unresolved.backend, backend) {
+        (Some(problem), _) => Condition::no("ResolvedRefs", &problem.reason, &problem.message),
         (None, Some(warning)) => Condition::no("ResolvedRefs", "BackendNotFound", &warning.message),
         (None, None) => Condition::yes("ResolvedRefs", "ResolvedRefs"),
     };
@@ -244,6 +250,13 @@ mod tests {
         };
         assert_eq!(reasons(0), ["Accepted", "BackendNotFound"]);
         assert_eq!(reasons(1), ["NoMatchingParent", "BackendNotFound"]);
+        // the same warnings, after the first of three parents was left out
+        let mut outcome = outcome;
+        outcome.unresolved.parents.insert(0, "no such port".to_owned());
+        let three = json!({ "parentRefs": [service, service, missing] });
+        let told = status(Form::GatewayRoute, &three, &Value::Null, &outcome, None, "").unwrap();
+        let messages = [0, 1, 2].map(|at| find(&told["parents"][at], "Accepted")["message"].clone());
+        assert_eq!(messages, ["no such port", "", "spec.parentRefs[1].name"]);
         // a parent that is not one any more loses its status
         let spec = json!({ "parentRefs": [gateway] });
         let last =

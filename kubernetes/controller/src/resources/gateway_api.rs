@@ -2,94 +2,76 @@
 //!
 //! A route counts here as far as it names Services as its parents (GEP-1294): what it says of Gateways
 //! is for others. `hostnames` mean nothing then. One for a Service of another namespace is for the callers of its
-//! own. Backends may be in any namespace without a `ReferenceGrant`: the policies of their service decide who may
-//! call them, whichever way requests come.
+//! own. `references.rs` has already removed the references that are not usable.
 
-use super::translate::{Rejection, callers, items};
+use super::translate::{callers, items, label};
 use serde_json::{Map, Value, json};
 
 /// The group of `ServiceImport`, which stands for the service in all clusters.
-const MULTICLUSTER: &str = "multicluster.x-k8s.io";
+pub(super) const MULTICLUSTER: &str = "multicluster.x-k8s.io";
 
-/// Whether a reference is to a Service.
-fn is_service(reference: &Value, kind_unless_given: &str) -> bool {
-    let group = reference.get("group").and_then(Value::as_str).unwrap_or_default();
-    let kind = reference.get("kind").and_then(Value::as_str).unwrap_or(kind_unless_given);
-    (group.is_empty() || group == "core") && kind == "Service"
+/// Whether a parent of a route is a Service or a ServiceImport.
+pub(crate) fn is_parent(reference: &Value) -> bool {
+    let kind = reference["group"].as_str().zip(reference["kind"].as_str());
+    matches!(kind, Some(("" | "core", "Service") | (MULTICLUSTER, "ServiceImport")))
 }
 
-/// Whether a parent of a route is a Service.
-pub(crate) fn is_parent(reference: &Value) -> bool {
-    // a parent without a kind is a Gateway
-    reference.get("group").is_some() && is_service(reference, "Gateway")
+/// A fraction in percent, rounded to the four decimals that routes allow.
+pub(super) fn percent(part: f64, whole: f64) -> f64 {
+    (part / whole * 1e6).round() / 1e4
 }
 
 /// The `spec` of a route as the registry has it; nothing if no Service is its parent.
-pub(super) fn route(
-    spec: &Map<String, Value>,
-    namespace: &str,
-) -> Result<Option<Map<String, Value>>, Rejection> {
+pub(super) fn route(spec: &Map<String, Value>, namespace: &str) -> Option<Map<String, Value>> {
     let parents = spec.get("parentRefs").and_then(Value::as_array).into_iter().flatten();
     let parents: Vec<&Value> = parents.filter(|parent| is_parent(parent)).collect();
     if parents.is_empty() {
-        return Ok(None);
+        return None;
     }
     let parents: Vec<Value> = parents.into_iter().map(|parent| parent_ref(parent, namespace)).collect();
     let mut rules = spec.get("rules").cloned().unwrap_or_else(|| json!([{}]));
     for rule in items(Some(&mut rules)) {
-        translate_rule(rule, namespace)?;
+        translate_rule(rule, namespace);
     }
-    Ok(Some(Map::from_iter([("parentRefs".to_owned(), parents.into()), ("rules".to_owned(), rules)])))
+    Some(Map::from_iter([("parentRefs".to_owned(), parents.into()), ("rules".to_owned(), rules)]))
 }
 
-fn translate_rule(rule: &mut Value, namespace: &str) -> Result<(), Rejection> {
+fn translate_rule(rule: &mut Value, namespace: &str) {
+    if let Some(Value::String(name)) = rule.get_mut("name") {
+        *name = label(name).into_owned();
+    }
     for backend in items(rule.get_mut("backendRefs")) {
-        let mut translated = backend_ref(backend, namespace)?;
-        translate_filters(backend, namespace)?;
+        let mut translated = referred(backend, namespace);
+        translate_filters(backend, namespace);
         for field in ["weight", "filters"] {
             let given = backend.get(field).filter(|given| **given != json!([]));
             translated.extend(given.map(|given| (field.to_owned(), given.clone())));
         }
         *backend = translated.into();
     }
-    translate_filters(rule, namespace)?;
+    translate_filters(rule, namespace);
     // it is over when the last byte of the answer is there (GEP-1742)
     if let Some(timeouts) = rule.get_mut("timeouts").and_then(Value::as_object_mut)
         && let Some(time) = timeouts.remove("backendRequest")
     {
         timeouts.insert("backendResponse".to_owned(), time);
     }
-    Ok(())
 }
 
 /// Translates where the filters of a rule or backend send copies, and how many.
-fn translate_filters(part: &mut Value, namespace: &str) -> Result<(), Rejection> {
+fn translate_filters(part: &mut Value, namespace: &str) {
     for filter in items(part.get_mut("filters")) {
         let Some(mirror) = filter.get_mut("requestMirror").and_then(Value::as_object_mut) else { continue };
         if let Some(backend) = mirror.get_mut("backendRef") {
-            *backend = backend_ref(backend, namespace)?.into();
+            *backend = referred(backend, namespace).into();
         }
         if let Some(fraction) = mirror.remove("fraction") {
             let part =
                 |name, unless_given| fraction.get(name).and_then(Value::as_f64).unwrap_or(unless_given);
-            let percent = 100.0 * part("numerator", 0.0) / part("denominator", 100.0);
+            let percent = percent(part("numerator", 0.0), part("denominator", 100.0));
             mirror.insert("percent".to_owned(), percent.into());
         }
     }
-    Ok(())
-}
-
-fn backend_ref(reference: &Value, namespace: &str) -> Result<Map<String, Value>, Rejection> {
-    let is_import = reference.get("group").is_some_and(|group| group == MULTICLUSTER)
-        && reference.get("kind").is_some_and(|kind| kind == "ServiceImport");
-    if !is_import && !is_service(reference, "Service") {
-        let kind = reference.get("kind").and_then(Value::as_str).unwrap_or_default();
-        return Err(Rejection::new(
-            "invalid-kind",
-            format!("{kind} cannot be a backend: name a Service or a ServiceImport"),
-        ));
-    }
-    Ok(referred(reference, namespace))
 }
 
 fn parent_ref(reference: &Value, namespace: &str) -> Value {
@@ -203,10 +185,17 @@ mod tests {
     fn what_is_for_gateways_is_left_to_them() {
         let of = |value: Value| value.as_object().cloned().unwrap();
         let gateway = of(json!({ "parentRefs": [{ "name": "public" }], "rules": [] }));
-        assert_eq!(route(&gateway, "shop"), Ok(None));
-        let parent = json!({ "group": "", "kind": "Service", "name": "orders" });
-        let backend = json!({ "group": "x", "kind": "Bucket", "name": "b" });
-        let bucket = of(json!({ "parentRefs": [parent], "rules": [{ "backendRefs": [backend] }] }));
-        assert_eq!(route(&bucket, "shop").unwrap_err().reason, "invalid-kind");
+        assert_eq!(route(&gateway, "shop"), None);
+    }
+
+    #[test]
+    fn imports_dotted_rule_names_and_any_fraction_are_accepted() {
+        let parent = json!({ "group": MULTICLUSTER, "kind": "ServiceImport", "name": "orders" });
+        let third = json!({ "numerator": 1, "denominator": 3 });
+        let mirror = json!({ "backendRef": { "name": "copy" }, "fraction": third });
+        let rule = json!({ "name": "api.v1", "filters": [{ "requestMirror": mirror }] });
+        let route = translated("HTTPRoute", &json!({ "parentRefs": [parent], "rules": [rule] }));
+        assert_eq!(route["spec"]["parentRefs"], json!([{ "name": "orders.shop" }]));
+        assert_eq!(route["spec"]["rules"][0]["filters"][0]["requestMirror"]["percent"], 33.3333);
     }
 }

@@ -5,10 +5,15 @@ use super::translate::{DocumentId, Rejection};
 use super::{ObjectId, Resources, SERVICE, SOURCES, Stored};
 use crate::assign::Declared;
 use crate::imports::Conflicts;
-use crate::pods::ObjectKey;
+use crate::pods::{DeclaredServices, ObjectKey};
 use kube::core::DynamicObject;
 use serde_json::json;
 use tokio::time::Instant;
+
+/// What routes with a `sectionName` depend on.
+fn port_names(services: &DeclaredServices) -> impl Iterator<Item = impl PartialEq> {
+    services.iter().map(|(key, service)| (key, &service.port_names))
+}
 
 impl Resources {
     /// Takes the Services as they are now. One that has left the mesh stays as it was until it is deleted: its pods may come back.
@@ -28,6 +33,8 @@ impl Resources {
                 self.is_changed = true;
             }
         }
+        let known = self.services.as_deref().map(port_names);
+        self.is_changed |= known.is_none_or(|known| known.ne(port_names(&services)));
         self.services = Some(services);
     }
 

@@ -5,7 +5,7 @@ use kube::core::{ApiResource, GroupVersionKind};
 /// A kind of objects, each of which becomes a document of the registry.
 #[derive(Debug)]
 pub(crate) struct Source {
-    group: &'static str,
+    pub(crate) group: &'static str,
     version: &'static str,
     pub(crate) kind: &'static str,
     pub(crate) plural: &'static str,
@@ -27,7 +27,7 @@ pub(crate) enum Form {
 
 /// The group of our own kinds.
 const GROUP: &str = "causeway.mesh";
-const GATEWAY_API: &str = "gateway.networking.k8s.io";
+pub(super) const GATEWAY_API: &str = "gateway.networking.k8s.io";
 
 /// Exports the Service of the same name to some clusters, or to all.
 pub(crate) const EXPORT: Source = own("Export", "exports");
@@ -69,6 +69,11 @@ impl Source {
     /// That of `kind`, if objects of it are followed.
     pub(crate) fn of(kind: &str) -> Option<&'static Self> {
         SOURCES.iter().find(|source| source.kind == kind)
+    }
+
+    /// Whether its objects become routes.
+    pub(crate) fn is_route(&self) -> bool {
+        self.form == Form::GatewayRoute || self.kind == "Route"
     }
 
     /// How the API server calls it.

@@ -55,8 +55,8 @@ pub(crate) fn document_id(source: &Source, object: &DynamicObject) -> DocumentId
     DocumentId { kind: kind.to_owned(), name }
 }
 
-/// The name of a route as one DNS label with room for more: it may have dots, and 253 letters.
-fn label(name: &str) -> Cow<'_, str> {
+/// The name of a route or rule as one DNS label with room for more: it may have dots, and 253 letters.
+pub(super) fn label(name: &str) -> Cow<'_, str> {
     const LONGEST: usize = 58;
     if name.len() <= LONGEST && !name.contains('.') {
         return name.into();
@@ -73,7 +73,7 @@ pub(crate) fn spec(source: &Source, object: &DynamicObject) -> Result<Option<Map
     let given = object.data.get("spec").and_then(Value::as_object).cloned().unwrap_or_default();
     match source.form {
         Form::ServiceExport => Ok(Some(Map::from_iter([("to".to_owned(), json!(["*"]))]))),
-        Form::GatewayRoute => gateway_api::route(&given, &namespace),
+        Form::GatewayRoute => Ok(gateway_api::route(&given, &namespace)),
         Form::Service => Ok(Some(given)),
         Form::Document => own(source.kind, &object.name_any(), &namespace, given).map(Some),
     }

@@ -1,0 +1,199 @@
+//! Resolves what a route refers to in the Kubernetes cluster: port names, backends and filters.
+//!
+//! Pure. A bad reference does not reject the route, because its previous version would then stay
+//! in effect. As the Gateway API specifies, only the requests that depend on the reference fail.
+
+#[cfg(test)]
+mod tests;
+
+use super::gateway_api::{MULTICLUSTER, is_parent, percent};
+use super::grants::{GrantTarget, ReferenceGrants};
+use super::sources::{Form, Source};
+use super::translate::{Rejection, items};
+use crate::pods::{DeclaredServices, ObjectKey};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The references of a route that are not usable, for its status.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct UnresolvedRefs {
+    /// Why a parent was left out, by its index among the parents that are services.
+    pub(crate) parents: BTreeMap<usize, String>,
+    /// The first backend or filter that was left out.
+    pub(crate) backend: Option<Rejection>,
+}
+
+/// A route with only usable references.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ResolvedRoute {
+    pub(super) spec: Value,
+    pub(super) unresolved: UnresolvedRefs,
+}
+
+/// What the references of one route are resolved against.
+pub(super) struct RouteResolver<'a> {
+    pub(super) source: &'a Source,
+    pub(super) namespace: &'a str,
+    /// `None` until Services are listed.
+    pub(super) services: Option<&'a DeclaredServices>,
+    pub(super) grants: &'a ReferenceGrants,
+}
+
+/// The result depends on objects that are not listed yet.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct NotListed;
+
+/// The first problem that was found.
+type FirstProblem = Option<Rejection>;
+
+impl RouteResolver<'_> {
+    pub(super) fn resolve(&self, spec: &Value) -> Result<ResolvedRoute, NotListed> {
+        let (mut spec, mut unresolved) = (spec.clone(), UnresolvedRefs::default());
+        if self.source.form == Form::GatewayRoute
+            && let Some(Value::Array(parents)) = spec.get_mut("parentRefs")
+        {
+            unresolved.parents = self.parents(parents)?;
+        }
+        for rule in items(spec.get_mut("rules")) {
+            self.rule(rule, &mut unresolved.backend)?;
+        }
+        Ok(ResolvedRoute { spec, unresolved })
+    }
+
+    /// Replaces port names by numbers, and removes the parents that have no such port.
+    fn parents(&self, parents: &mut Vec<Value>) -> Result<BTreeMap<usize, String>, NotListed> {
+        let mut unresolved = BTreeMap::new();
+        let services = std::mem::take(parents).into_iter().filter(is_parent);
+        for (index, mut parent) in services.enumerate() {
+            if let Some(name) = parent["sectionName"].as_str() {
+                match self.named_port(&parent, name, self.services.ok_or(NotListed)?) {
+                    Ok(port) => parent["port"] = port.into(),
+                    Err(message) => {
+                        unresolved.insert(index, message);
+                        continue;
+                    }
+                }
+            }
+            parents.push(parent);
+        }
+        Ok(unresolved)
+    }
+
+    fn named_port(&self, parent: &Value, port: &str, all: &DeclaredServices) -> Result<u16, String> {
+        let GrantTarget { namespace, name, .. } = self.target(parent);
+        let key = ObjectKey { namespace: namespace.into(), name: name.into() };
+        let service = format!("Service {namespace}/{name}");
+        let Some(ports) = all.get(&key).map(|service| &service.port_names) else {
+            return Err(format!("sectionName {port}: this cluster has no {service}; use port"));
+        };
+        let Some(&number) = ports.get(port) else {
+            let names: Vec<&str> = ports.keys().map(String::as_str).collect();
+            let remedy = match names.as_slice() {
+                [] => "use port".to_owned(),
+                names => format!("use one of: {}", names.join(", ")),
+            };
+            return Err(format!("sectionName {port}: {service} has no such port; {remedy}"));
+        };
+        match parent.get("port") {
+            Some(given) if given != number => Err(format!(
+                "sectionName {port} is port {number} of {service}, not {given}; remove one of them"
+            )),
+            _ => Ok(number),
+        }
+    }
+
+    /// Removes unusable backends, and fails the share of requests that they would have got.
+    fn rule(&self, rule: &mut Value, problem: &mut FirstProblem) -> Result<(), NotListed> {
+        let mut failing = if self.filters(rule, problem)? { 0.0 } else { 100.0 };
+        if let Some(Value::Array(backends)) = rule.get_mut("backendRefs") {
+            let (count, total) = (backends.len(), weight(backends));
+            for mut backend in std::mem::take(backends) {
+                if self.is_usable(&backend, problem)? && self.filters(&mut backend, problem)? {
+                    backends.push(backend);
+                }
+            }
+            // A Route with only weights of 0 is left to the registry, which rejects it.
+            if backends.len() < count || (count > 0 && self.source.form == Form::GatewayRoute) {
+                let usable = weight(backends);
+                if usable > 0.0 {
+                    failing = percent(total - usable, total).max(failing);
+                } else {
+                    backends.clear();
+                    failing = 100.0;
+                }
+            }
+        }
+        if failing > 0.0 {
+            self.fail(rule, failing);
+        }
+        Ok(())
+    }
+
+    /// Removes unusable filters of a rule or backend. False if requests must not pass without them.
+    fn filters(&self, owner: &mut Value, problem: &mut FirstProblem) -> Result<bool, NotListed> {
+        let Some(Value::Array(filters)) = owner.get_mut("filters") else { return Ok(true) };
+        let mut may_pass = true;
+        for filter in std::mem::take(filters) {
+            if let Some(kind @ ("ExtensionRef" | "ExternalAuth")) = filter["type"].as_str() {
+                let message = format!("{kind} filters are not supported: remove the filter");
+                problem.get_or_insert(Rejection::new("invalid-kind", message));
+                may_pass = false;
+                continue;
+            }
+            let mirror = filter.pointer("/requestMirror/backendRef");
+            if mirror.map_or(Ok(true), |backend| self.is_usable(backend, problem))? {
+                filters.push(filter);
+            }
+        }
+        Ok(may_pass)
+    }
+
+    fn is_usable(&self, backend: &Value, problem: &mut FirstProblem) -> Result<bool, NotListed> {
+        let target = self.target(backend);
+        let GrantTarget { group, kind, namespace, name } = target;
+        if !matches!((group, kind), ("", "Service") | (MULTICLUSTER, "ServiceImport")) {
+            let message = format!("{kind} {name} cannot be a backend: use a Service or ServiceImport");
+            problem.get_or_insert(Rejection::new("invalid-kind", message));
+            return Ok(false);
+        }
+        let allowed = self.grants.allow(self.source, self.namespace, &target).ok_or(NotListed)?;
+        if !allowed {
+            let message = format!(
+                "no ReferenceGrant allows {kind} {namespace}/{name} as a backend: create one in \
+                 namespace {namespace}, from group {}, kind {}, namespace {}",
+                self.source.group, self.source.kind, self.namespace
+            );
+            problem.get_or_insert(Rejection::new("ref-not-permitted", message));
+        }
+        Ok(allowed)
+    }
+
+    fn target<'a>(&'a self, reference: &'a Value) -> GrantTarget<'a> {
+        let text = |field: &str| reference.get(field).and_then(Value::as_str);
+        let name = text("name").unwrap_or_default();
+        let (name, namespace) = match self.source.form {
+            Form::GatewayRoute => (name, text("namespace").unwrap_or(self.namespace)),
+            _ => name.split_once('.').unwrap_or((name, self.namespace)),
+        };
+        let group = text("group").filter(|group| *group != "core").unwrap_or_default();
+        GrantTarget { group, kind: text("kind").unwrap_or("Service"), namespace, name }
+    }
+
+    /// Answers `percent` of the requests of a rule with an error.
+    fn fail(&self, rule: &mut Value, percent: f64) {
+        let abort = match self.source.kind {
+            "GRPCRoute" => json!({ "percent": percent, "grpcStatus": "unavailable" }),
+            _ => json!({ "percent": percent, "statusCode": 500 }),
+        };
+        let Some(rule) = rule.as_object_mut() else { return };
+        if let Value::Array(filters) = rule.entry("filters").or_insert_with(|| json!([])) {
+            // A rule can have only one such filter.
+            filters.retain(|filter| filter.get("faultInjection").is_none());
+            filters.push(json!({ "faultInjection": { "abort": abort } }));
+        }
+    }
+}
+
+fn weight(backends: &[Value]) -> f64 {
+    backends.iter().map(|backend| backend["weight"].as_f64().unwrap_or(1.0)).sum()
+}

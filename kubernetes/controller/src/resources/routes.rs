@@ -1,0 +1,23 @@
+//! Applies routes again when the Services or grants that they refer to change.
+
+use super::references::RouteResolver;
+use super::{Resources, SOURCES};
+use tokio::time::Instant;
+
+impl Resources {
+    /// Resolves the references of all routes, and makes those due whose result has changed.
+    pub(super) fn resolve_routes(&mut self) {
+        let (services, grants) = (self.services.as_deref(), &self.grants);
+        for ((source, key), stored) in &mut self.objects {
+            let source = &SOURCES[*source];
+            if !source.is_route() {
+                continue;
+            }
+            let resolver = RouteResolver { source, namespace: &key.namespace, services, grants };
+            let route = resolver.resolve(&stored.object.data["spec"]).ok();
+            if stored.route != route {
+                (stored.route, stored.due) = (route, Instant::now());
+            }
+        }
+    }
+}
