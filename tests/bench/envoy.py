@@ -75,7 +75,7 @@ class Envoy(Path):
     """One turn of Envoy between two clusters."""
 
     name = "envoy"
-    chain = PROXIES
+    chain: tuple[str, ...] = PROXIES
     # Whether the web service is routed by HTTP request.
     http = False
     web = (ADDRESS["sidecar-iad"], PORTS["web"][0])

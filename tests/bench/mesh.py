@@ -60,7 +60,7 @@ def sidecar_name(cluster, number=0):
 class Mesh(Path):
     """Two linked clusters of one gateway each, with datagrams of `size` bytes; sidecars are added by name."""
 
-    clusters = (IAD, PHX)
+    clusters: tuple[Cluster, ...] = (IAD, PHX)
 
     def __init__(self, workdir, binary, size):
         super().__init__()

@@ -36,7 +36,7 @@ class Process:
                 stderr=subprocess.STDOUT,
                 env={**os.environ, **(env or {})},
                 start_new_session=True,
-                preexec_fn=_die_with_parent,
+                preexec_fn=_die_with_parent,  # noqa: PLW1509 (the benchmark has no threads)
             )
 
     def running(self):
@@ -150,7 +150,7 @@ def listening(*addresses):
     """Whether TCP sockets listen at all of `(host, port)`, told without connecting: iperf3 would take that for its client."""
     lines = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
     found = {fields[1] for fields in lines if fields[3] == "0A"}
-    return all("%08X:%04X" % (int.from_bytes(socket.inet_aton(h), "little"), p) in found for h, p in addresses)
+    return all("{:08X}:{:04X}".format(int.from_bytes(socket.inet_aton(h), "little"), p) in found for h, p in addresses)
 
 
 def require_free(addresses):

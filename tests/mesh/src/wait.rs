@@ -1,9 +1,12 @@
 //! Waiting for a condition, with a deadline.
 
+use crate::is_measured;
 use std::time::{Duration, Instant};
 
 /// How long a condition rests between two looks.
 const PAUSE: Duration = Duration::from_millis(10);
+/// The longest pause after an expensive look.
+const MAX_PAUSE: Duration = Duration::from_millis(100);
 
 /// Waits until `holds`, and says how long it took; panics with `what` when it does not within `limit`.
 #[track_caller]
@@ -22,6 +25,9 @@ pub fn wait_for<T>(limit: Duration, what: &str, mut look: impl FnMut() -> Option
             return (found, began.elapsed());
         }
         assert!(spent < limit, "not within {limit:?}: {what}");
-        std::thread::sleep(PAUSE);
+        // Many looks start a process. Back to back, they would take a core from the other tests.
+        let cost = began.elapsed() - spent;
+        let interval = if is_measured() { PAUSE } else { (2 * cost).clamp(PAUSE, MAX_PAUSE) };
+        std::thread::sleep(interval);
     }
 }
