@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2026-12-24T23:04:00Z"
+date: "2026-12-25T03:35:17Z"
 gatewayAPIChannel: standard
 gatewayAPIVersion: v1.6.3
 implementation:

@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2026-12-24T22:23:43Z"
+date: "2026-12-25T03:45:01Z"
 gatewayAPIChannel: standard
 gatewayAPIVersion: v1.6.3
 implementation:
