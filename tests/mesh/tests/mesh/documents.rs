@@ -1,7 +1,7 @@
 //! Many documents at once: how many are taken, how long that takes, and what a gateway keeps of the
 //! memory that they need for a moment.
 
-use causeway_test_mesh::{Mesh, SOON, wait_until, within};
+use causeway_test_mesh::{Mesh, SOON, is_measured, skip, wait_until, within};
 use std::time::{Duration, Instant};
 
 /// By how much a gateway may have grown after it looked at documents that changed nothing, in bytes.
@@ -11,12 +11,22 @@ const SERVICES: usize = 3_000;
 const OF_A_TOKEN: usize = 32;
 
 /// A document for each service, as JSON.
-fn documents(kind: &str, spec: &str) -> String {
+fn documents(count: usize, kind: &str, spec: &str) -> String {
     let document = |n| {
         let head = format!(r#""apiVersion":"causeway/v1","kind":"{kind}""#);
         format!(r#"{{{head},"metadata":{{"name":"s{n}.shop"}},"spec":{spec}}}"#)
     };
-    format!("[{}]", (0..SERVICES).map(document).collect::<Vec<_>>().join(","))
+    format!("[{}]", (0..count).map(document).collect::<Vec<_>>().join(","))
+}
+
+/// Creates tokens for the services: one that no identity may serve is not exported.
+fn grant(mesh: &Mesh, context: &str, count: usize) {
+    let services: Vec<String> = (0..count).map(|n| format!("s{n}.shop:80/http")).collect();
+    for some in services.chunks(OF_A_TOKEN) {
+        let named = some.iter().flat_map(|service| ["--service", service]);
+        let create = ["token", "create", "--context", context].into_iter();
+        mesh.ok(&create.chain(named).collect::<Vec<_>>());
+    }
 }
 
 #[test]
@@ -41,7 +51,7 @@ fn what_documents_needed_for_a_moment_is_given_back() {
     std::fs::write(&empty, format!("[{}{{}}]", "{},".repeat(50_000))).unwrap();
     apply(&empty).refused(&["at most 50000 are applied together"]);
 
-    std::fs::write(&many, documents("Service", r#"{"ports":["80/http"]}"#)).unwrap();
+    std::fs::write(&many, documents(SERVICES, "Service", r#"{"ports":["80/http"]}"#)).unwrap();
     apply(&many).ok();
     let before = resident();
     // what is printed can be applied
@@ -55,17 +65,47 @@ fn what_documents_needed_for_a_moment_is_given_back() {
 fn thousands_of_exports_are_applied_in_seconds() {
     let mesh = Mesh::new("exports");
     let _iad = mesh.cluster("iad").start();
-    let services: Vec<String> = (0..SERVICES).map(|n| format!("s{n}.shop:80/http")).collect();
-    for some in services.chunks(OF_A_TOKEN) {
-        let named = some.iter().flat_map(|service| ["--service", service]);
-        let create = ["token", "create", "--context", "iad"].into_iter();
-        mesh.ok(&create.chain(named).collect::<Vec<_>>());
-    }
+    grant(&mesh, "iad", SERVICES);
     let file = mesh.path("exports.json");
-    std::fs::write(&file, documents("Export", "{}")).unwrap();
+    std::fs::write(&file, documents(SERVICES, "Export", "{}")).unwrap();
     let began = Instant::now();
     mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", "iad"]);
     let took = began.elapsed();
     println!("{SERVICES} exports were applied in {took:?}");
     assert!(took < within(Duration::from_secs(5)), "{took:?}");
+}
+
+#[test]
+fn ten_thousand_services_delay_no_change() {
+    const NAME: &str = "documents::ten_thousand_services_delay_no_change";
+    if !is_measured() {
+        return skip(NAME, "slow: set CAUSEWAY_SLOW=1");
+    }
+    let mesh = Mesh::new("growth");
+    let _clusters = mesh.pair(1);
+    let file = mesh.path("documents.json");
+    let apply = |kind: &str, spec: &str| {
+        std::fs::write(&file, documents(10_000, kind, spec)).unwrap();
+        let began = Instant::now();
+        mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", "phx"]);
+        began.elapsed()
+    };
+    let services = apply("Service", r#"{"ports":["80/http"]}"#);
+    grant(&mesh, "phx", 10_000);
+    let applied = services + apply("Export", "{}");
+    let is_imported = || {
+        let ran = mesh.run(&["services", "show", "s9999.shop", "--context", "iad"]);
+        ran.stdout.contains("phx")
+    };
+    wait_until(SOON, "the last service is imported", is_imported);
+    // Each delay includes the command that looks for the change.
+    let change = |verb: &str| {
+        mesh.ok(&[verb, "s9999.shop", "--context", "phx"]);
+        wait_until(SOON, verb, || is_imported() == (verb == "export"))
+    };
+    let mut delays: Vec<_> = ["unexport", "export"].repeat(25).into_iter().map(change).collect();
+    delays.sort();
+    let (median, longest) = (delays[25], delays[49]);
+    println!("applied in {applied:?}; changes seen after {median:?}, at most {longest:?}");
+    assert!(applied < Duration::from_secs(5) && median < Duration::from_millis(100));
 }
