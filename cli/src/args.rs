@@ -1,11 +1,11 @@
 //! The command line as a whole: which commands there are and where each one's arguments live.
 
-use crate::{completions, demo, process, verbs};
+use crate::{commands, completions, demo, process};
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 use std::process::ExitCode;
 
-const AFTER: &str = "\
+const AFTER_HELP: &str = "\
 Start here:
   causeway demo             two linked clusters here, with commands to try
   causeway check            is everything fine? if not: why, and what to do
@@ -31,8 +31,8 @@ Exit codes:
 
 /// Joins the services of many clusters into one mesh, over QUIC, end to end encrypted.
 #[derive(Debug, Parser)]
-#[command(name = "causeway", version, after_help = AFTER)]
-pub(crate) struct Cli {
+#[command(name = "causeway", version, after_help = AFTER_HELP)]
+pub(crate) struct CausewayCli {
     #[command(subcommand)]
     command: Command,
 }
@@ -45,110 +45,110 @@ enum Command {
     Sidecar(Box<process::sidecar::Args>),
     /// Tokens by which workloads and gateways join this cluster
     #[command(subcommand)]
-    Token(verbs::token::Command),
+    Token(commands::token::Command),
     /// Links to other clusters
     #[command(subcommand)]
-    Link(verbs::link::Command),
+    Link(commands::link::Command),
     /// Write the registry of a cluster to a file
-    Backup(verbs::backup::Backup),
+    Backup(commands::backup::BackupArgs),
     /// Make a new gateway's data directory from a backup
-    Restore(verbs::backup::Restore),
+    Restore(commands::backup::RestoreArgs),
     /// The cluster's certificate authority: roots and their rotation
     #[command(subcommand)]
-    Ca(verbs::ca::Command),
+    Ca(commands::ca::Command),
     /// Refuse the certificates of an identity, or of one workload, from now on
-    Revoke(verbs::revoke::Revoke),
+    Revoke(commands::revoke::RevokeArgs),
     /// Accept revoked certificates again
-    Reinstate(verbs::revoke::Reinstate),
+    Reinstate(commands::revoke::ReinstateArgs),
     /// List the revocations of this cluster
-    Revocations(verbs::revoke::Revocations),
+    Revocations(commands::revoke::RevocationListArgs),
     /// Offer a service to linked clusters
-    Export(verbs::export::Export),
+    Export(commands::export::ExportArgs),
     /// Stop offering a service to linked clusters
-    Unexport(verbs::export::Unexport),
+    Unexport(commands::export::UnexportArgs),
     /// List what this cluster exports, and to whom
-    Exports(verbs::export::Exports),
+    Exports(commands::export::ExportListArgs),
     /// Make services, access policies, exports and links what files say
-    Apply(verbs::apply::Args),
+    Apply(commands::apply::Args),
     /// Show what applying files would change
-    Diff(verbs::diff::Args),
+    Diff(commands::diff::Args),
     /// Print services, access policies, exports and links as documents that can be applied
-    Get(verbs::get::Args),
+    Get(commands::get::Args),
     /// Delete a service, access policy, export or link, or those that files name
-    Delete(verbs::delete::Args),
+    Delete(commands::delete::Args),
     /// Explain the fields of a kind of document
-    Explain(verbs::explain::Args),
+    Explain(commands::explain::Args),
     /// Add a sidecar to the pods in Kubernetes manifests, and print them
-    Inject(verbs::inject::Args),
+    Inject(commands::inject::Args),
     /// Convert the configuration of another mesh
     #[command(subcommand)]
-    ImportConfig(verbs::import_config::Command),
+    ImportConfig(commands::import_config::Command),
     /// Ask what access policies say
     #[command(subcommand, visible_alias = "authz")]
-    Policy(verbs::policy::Command),
+    Policy(commands::policy::Command),
     /// List services wherever they run, in this cluster and over links
-    Services(Box<verbs::services::Args>),
+    Services(Box<commands::services::Args>),
     /// List the live workloads of this cluster
-    Workloads(verbs::workloads::Args),
+    Workloads(commands::workloads::Args),
     /// List the gateways of this cluster, and take one out of use
-    Gateways(verbs::gateways::Args),
+    Gateways(commands::gateways::Args),
     /// Show a service endpoint by endpoint, nearest first
-    Resolve(verbs::resolve::Args),
+    Resolve(commands::resolve::Args),
     /// Who may use these commands, and what for
     #[command(subcommand)]
-    Credential(verbs::credential::Command),
+    Credential(commands::credential::Command),
     /// List the last changes, and who asked for them
-    Audit(verbs::audit::Args),
+    Audit(commands::audit::Args),
     /// Show the gateway and its cluster at a glance
-    Status(verbs::status::Args),
+    Status(commands::status::Args),
     /// Look for what is wrong, and say what to do about it
-    Check(verbs::check::Args),
+    Check(commands::check::Args),
     /// Run two linked clusters on this machine
     Demo(demo::Args),
     /// Print the completion script of a shell
     Completions(completions::Args),
 }
 
-impl Cli {
+impl CausewayCli {
     /// Does what was asked. The exit code of a command that did it and found something wrong is not 0.
     pub(crate) fn run(self) -> Result<ExitCode> {
         match self.command {
             Command::Gateway(args) => args.run(),
             Command::Sidecar(args) => args.run(),
-            Command::Token(command) => done(command.run()),
-            Command::Link(command) => done(command.run()),
-            Command::Backup(args) => done(args.run()),
-            Command::Restore(args) => done(args.run()),
-            Command::Ca(command) => done(command.run()),
-            Command::Revoke(args) => done(args.run()),
-            Command::Reinstate(args) => done(args.run()),
-            Command::Revocations(args) => done(args.run()),
-            Command::Export(args) => done(args.run()),
-            Command::Unexport(args) => done(args.run()),
-            Command::Exports(args) => done(args.run()),
-            Command::Apply(args) => done(args.run()),
+            Command::Token(command) => to_exit_code(command.run()),
+            Command::Link(command) => to_exit_code(command.run()),
+            Command::Backup(args) => to_exit_code(args.run()),
+            Command::Restore(args) => to_exit_code(args.run()),
+            Command::Ca(command) => to_exit_code(command.run()),
+            Command::Revoke(args) => to_exit_code(args.run()),
+            Command::Reinstate(args) => to_exit_code(args.run()),
+            Command::Revocations(args) => to_exit_code(args.run()),
+            Command::Export(args) => to_exit_code(args.run()),
+            Command::Unexport(args) => to_exit_code(args.run()),
+            Command::Exports(args) => to_exit_code(args.run()),
+            Command::Apply(args) => to_exit_code(args.run()),
             Command::Diff(args) => Ok(args.run()),
-            Command::Get(args) => done(args.run()),
-            Command::Delete(args) => done(args.run()),
-            Command::Explain(args) => done(args.run()),
-            Command::Inject(args) => done(args.run()),
+            Command::Get(args) => to_exit_code(args.run()),
+            Command::Delete(args) => to_exit_code(args.run()),
+            Command::Explain(args) => to_exit_code(args.run()),
+            Command::Inject(args) => to_exit_code(args.run()),
             Command::ImportConfig(command) => command.run(),
             Command::Policy(command) => command.run(),
-            Command::Services(args) => done(args.run()),
-            Command::Workloads(args) => done(args.run()),
-            Command::Gateways(args) => done(args.run()),
-            Command::Resolve(args) => done(args.run()),
-            Command::Credential(command) => done(command.run()),
-            Command::Audit(args) => done(args.run()),
-            Command::Status(args) => done(args.run()),
+            Command::Services(args) => to_exit_code(args.run()),
+            Command::Workloads(args) => to_exit_code(args.run()),
+            Command::Gateways(args) => to_exit_code(args.run()),
+            Command::Resolve(args) => to_exit_code(args.run()),
+            Command::Credential(command) => to_exit_code(command.run()),
+            Command::Audit(args) => to_exit_code(args.run()),
+            Command::Status(args) => to_exit_code(args.run()),
             Command::Check(args) => args.run(),
             Command::Demo(args) => demo::run(args),
-            Command::Completions(args) => done(args.run()),
+            Command::Completions(args) => to_exit_code(args.run()),
         }
     }
 }
 
-fn done(result: Result<()>) -> Result<ExitCode> {
+fn to_exit_code(result: Result<()>) -> Result<ExitCode> {
     result.map(|()| ExitCode::SUCCESS)
 }
 
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn columns_in_help_fit_into_a_terminal() {
         let mut found = Vec::new();
-        leaves(&Cli::command(), "", &mut found);
+        leaves(&CausewayCli::command(), "", &mut found);
         for (path, command) in found {
             let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
             let aligned = |line: &&str| line.trim().contains("  ") && !line.contains('#');
@@ -211,9 +211,11 @@ mod tests {
     #[test]
     fn every_argument_says_whether_it_takes_a_name() {
         let mut found = Vec::new();
-        leaves(&Cli::command(), "", &mut found);
+        leaves(&CausewayCli::command(), "", &mut found);
         found.extend(
-            Cli::command().get_subcommands().map(|sub| (format!("causeway {}", sub.get_name()), sub.clone())),
+            CausewayCli::command()
+                .get_subcommands()
+                .map(|sub| (format!("causeway {}", sub.get_name()), sub.clone())),
         );
         for (path, command) in found {
             let path = path.trim_start_matches("causeway ");
@@ -255,13 +257,13 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
+        CausewayCli::command().debug_assert();
     }
 
     #[test]
     fn every_command_teaches_by_example() {
         let mut found = Vec::new();
-        leaves(&Cli::command(), "", &mut found);
+        leaves(&CausewayCli::command(), "", &mut found);
         assert!(found.len() >= 20, "{}", found.len());
         for (path, mut command) in found {
             let help = command.render_long_help().to_string();
@@ -279,8 +281,8 @@ mod tests {
     /// Every user of a machine sees the command lines of its processes.
     #[test]
     fn no_example_shows_a_token_on_a_command_line() {
-        let mut found = vec![("causeway".to_owned(), Cli::command())];
-        leaves(&Cli::command(), "", &mut found);
+        let mut found = vec![("causeway".to_owned(), CausewayCli::command())];
+        leaves(&CausewayCli::command(), "", &mut found);
         let help = found.into_iter().map(|(path, mut of)| {
             let text = of.render_long_help().to_string();
             (path, text)
@@ -298,8 +300,8 @@ mod tests {
     #[test]
     fn every_example_fits_a_terminal() {
         let mut found = Vec::new();
-        leaves(&Cli::command(), "", &mut found);
-        found.push(("causeway".to_owned(), Cli::command()));
+        leaves(&CausewayCli::command(), "", &mut found);
+        found.push(("causeway".to_owned(), CausewayCli::command()));
         for (path, command) in found {
             let after = command.get_after_help().map(ToString::to_string).unwrap_or_default();
             for line in after.lines().filter(|line| line.starts_with("  causeway")) {
@@ -312,7 +314,7 @@ mod tests {
 
     #[test]
     fn wrong_input_is_refused_with_the_rule() {
-        let refused = |line: &str| match Cli::try_parse_from(line.split(' ')) {
+        let refused = |line: &str| match CausewayCli::try_parse_from(line.split(' ')) {
             Ok(_) => panic!("{line} was taken"),
             Err(error) => (error.exit_code(), error.to_string()),
         };

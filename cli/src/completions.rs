@@ -1,19 +1,19 @@
 //! Completion scripts of shells.
 
-use crate::args::Cli;
+use crate::args::CausewayCli;
 use crate::output;
 use anyhow::Result;
 use clap::CommandFactory;
 use clap_complete::{Shell, generate};
 
-const AFTER: &str = "\
+const AFTER_HELP: &str = "\
 Examples:
   causeway completions bash > /etc/bash_completion.d/causeway
   causeway completions zsh > \"${fpath[1]}/_causeway\"
   causeway completions fish > ~/.config/fish/completions/causeway.fish";
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = AFTER)]
+#[command(after_help = AFTER_HELP)]
 pub(crate) struct Args {
     /// The shell
     #[arg(value_enum)]
@@ -22,13 +22,13 @@ pub(crate) struct Args {
 
 impl Args {
     pub(crate) fn run(&self) -> Result<()> {
-        output::say(&script(self.shell))
+        output::print(&script(self.shell))
     }
 }
 
 fn script(shell: Shell) -> String {
     let mut script = Vec::new();
-    generate(shell, &mut Cli::command(), "causeway", &mut script);
+    generate(shell, &mut CausewayCli::command(), "causeway", &mut script);
     String::from_utf8_lossy(&script).into_owned()
 }
 

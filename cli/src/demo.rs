@@ -5,36 +5,36 @@
 //! link and exports come from the commands that an operator uses; only the two small services and the load are the demo's.
 
 mod child;
-mod content;
-mod guardian;
-mod guide;
-mod http;
+mod http_client;
+mod instructions;
 mod load;
 mod mesh;
-mod plan;
+mod payload;
 mod ports;
+mod reaper;
 mod report;
+mod run_command;
 mod service;
 mod stall;
+mod topology;
 mod tour;
-mod verb;
 mod wait;
 
-use crate::failure::Failure;
+use crate::failure::CliError;
 use crate::output;
-use crate::value::whole;
+use crate::value_parsers::integer_in;
 use anyhow::{Context, Result};
 use clap::error::ErrorKind;
-use mesh::Mesh;
+use mesh::DemoMesh;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The descriptors that the load of a tour needs, with room.
-const DESCRIPTORS: u64 = 3000;
+const REQUIRED_OPEN_FILES: u64 = 3000;
 
-const AFTER: &str = "\
+const AFTER_HELP: &str = "\
 It needs neither root nor a network, and leaves nothing behind: clusters iad and phx run on 127.0.11.* and 127.0.12.*, with \
 payments.shop in phx and orders.shop in iad. The last line of the tour says whether everything is fine; its exit code is 0 if \
 so, else 1.
@@ -47,16 +47,16 @@ Examples:
 
 /// What the demo is asked for.
 #[derive(Clone, Copy, Debug, clap::Args)]
-#[command(after_help = AFTER)]
+#[command(after_help = AFTER_HELP)]
 pub(crate) struct Args {
     /// Make a tour alone, tell what was seen, and exit 0 or 1
     #[arg(long)]
     check: bool,
     /// Gateways in each cluster, 1 to 5; a tour needs two
-    #[arg(long, value_name = "N", default_value_t = 2, value_parser = whole::<u8>(1..=5))]
+    #[arg(long, value_name = "N", default_value_t = 2, value_parser = integer_in::<u8>(1..=5))]
     gateways: u8,
     /// How often the tour kills voters and learners
-    #[arg(long, value_name = "N", default_value_t = 1, requires = "check", value_parser = whole::<u8>(1..=100))]
+    #[arg(long, value_name = "N", default_value_t = 1, requires = "check", value_parser = integer_in::<u8>(1..=100))]
     rounds: u8,
     /// Keep the folder with logs and data at the end
     #[arg(long)]
@@ -70,7 +70,7 @@ pub(crate) struct Args {
 pub(crate) fn run(args: Args) -> Result<ExitCode> {
     let Args { check, gateways, rounds, keep, guardian } = args;
     if guardian {
-        guardian::guard(std::io::stdin());
+        reaper::run(std::io::stdin());
         return Ok(ExitCode::SUCCESS);
     }
     if check && gateways < 2 {
@@ -78,7 +78,7 @@ pub(crate) fn run(args: Args) -> Result<ExitCode> {
         return Err(clap::Command::new("causeway").error(ErrorKind::ArgumentConflict, why).into());
     }
     if check {
-        descriptors()?;
+        ensure_open_file_limit()?;
     }
     let dir = tempfile::Builder::new()
         .prefix("causeway-demo-")
@@ -92,14 +92,15 @@ pub(crate) fn run(args: Args) -> Result<ExitCode> {
     outcome
 }
 
-fn descriptors() -> Result<()> {
+fn ensure_open_file_limit() -> Result<()> {
     let (soft, hard) =
         causeway_runtime::limits::raise_nofile().context("cannot raise the limit of open files")?;
-    if soft < DESCRIPTORS {
-        let what =
-            format!("the tour needs {DESCRIPTORS} open files, and the limit is {soft} (hard limit {hard})");
-        return Err(Failure::new("open_files", what)
-            .fix(format!("ulimit -n {DESCRIPTORS}, or ask whoever may"))
+    if soft < REQUIRED_OPEN_FILES {
+        let what = format!(
+            "the tour needs {REQUIRED_OPEN_FILES} open files, and the limit is {soft} (hard limit {hard})"
+        );
+        return Err(CliError::new("open_files", what)
+            .fix(format!("ulimit -n {REQUIRED_OPEN_FILES}, or ask whoever may"))
             .into());
     }
     Ok(())
@@ -107,10 +108,10 @@ fn descriptors() -> Result<()> {
 
 /// Brings the mesh up, lets it be used, and ends it, whatever happened in between.
 async fn demo(dir: &Path, gateways: u8, rounds: Option<u8>) -> Result<ExitCode> {
-    let mut signals = Signals::new()?;
-    let mut mesh = Mesh::new(dir.to_owned(), gateways)?;
+    let mut signals = DemoSignals::new()?;
+    let mut mesh = DemoMesh::new(dir.to_owned(), gateways)?;
     let result = tokio::select! {
-        result = session(&mut mesh, rounds) => result,
+        result = run_session(&mut mesh, rounds) => result,
         name = signals.next() => {
             output::note(&format!("\n{name}: stopping; once more kills at once"));
             // an unfinished tour proves nothing
@@ -127,35 +128,35 @@ async fn demo(dir: &Path, gateways: u8, rounds: Option<u8>) -> Result<ExitCode> 
         return result;
     }
     let what = format!("{} did not end when asked to and had to be killed", killed.join(", "));
-    let failure = Failure::new("demo_stop", what).cause(mesh.log_tails());
+    let failure = CliError::new("demo_stop", what).cause(mesh.log_tails());
     result.and(Err(failure.into()))
 }
 
-async fn session(mesh: &mut Mesh, rounds: Option<u8>) -> Result<ExitCode> {
+async fn run_session(mesh: &mut DemoMesh, rounds: Option<u8>) -> Result<ExitCode> {
     let start = Instant::now();
-    output::say(&format!("starting two clusters; logs and data in {}", mesh.place.dir.display()))?;
+    output::print(&format!("starting two clusters; logs and data in {}", mesh.env.dir.display()))?;
     if let Err(error) = mesh.bring_up().await {
         output::note(&mesh.log_tails());
         return Err(error.context("the two clusters did not come up"));
     }
     let took = start.elapsed().as_secs_f64();
-    output::say(&format!("ready after {took:.1} s: iad and phx are linked, a call works both ways"))?;
-    output::say(&format!("\n{}", guide::processes(mesh)))?;
+    output::print(&format!("ready after {took:.1} s: iad and phx are linked, a call works both ways"))?;
+    output::print(&format!("\n{}", instructions::process_table(mesh)))?;
     let Some(rounds) = rounds else {
-        output::say(&format!("\n{}\n\nCtrl-C ends everything.", guide::commands(mesh)))?;
-        return watch(mesh).await;
+        output::print(&format!("\n{}\n\nCtrl-C ends everything.", instructions::suggested_commands(mesh)))?;
+        return report_exits(mesh).await;
     };
-    let (fine, summary) = tour::make(mesh, rounds).await?;
-    output::say(&format!("\n{summary}"))?;
-    Ok(if fine { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let (passed, summary) = tour::run(mesh, rounds).await?;
+    output::print(&format!("\n{summary}"))?;
+    Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Tells when a process has ended, for as long as the demo runs.
-async fn watch(mesh: &mut Mesh) -> Result<ExitCode> {
+async fn report_exits(mesh: &mut DemoMesh) -> Result<ExitCode> {
     loop {
         for child in mesh.children() {
-            if let Some(status) = child.ended() {
-                output::say(&format!("{} has ended: {status}", child.name()))?;
+            if let Some(status) = child.poll_exit() {
+                output::print(&format!("{} has ended: {status}", child.name()))?;
             }
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -163,13 +164,13 @@ async fn watch(mesh: &mut Mesh) -> Result<ExitCode> {
 }
 
 /// What asks the demo to end.
-struct Signals {
+struct DemoSignals {
     interrupt: Signal,
     terminate: Signal,
     hangup: Signal,
 }
 
-impl Signals {
+impl DemoSignals {
     fn new() -> Result<Self> {
         let handler = |kind| signal(kind).context("cannot handle signals");
         Ok(Self {

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// What a command reports when it fails. Displayed as what failed alone; the report shows the rest.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Failure {
+pub(crate) struct CliError {
     /// A stable word, the same as in logs and answers.
     pub(crate) reason: String,
     /// What failed: name and value.
@@ -15,7 +15,7 @@ pub(crate) struct Failure {
     pub(crate) fixes: Vec<String>,
 }
 
-impl Failure {
+impl CliError {
     /// A failure with a stable word and what failed.
     pub(crate) fn new(reason: impl Into<String>, message: impl Into<String>) -> Self {
         Self { reason: reason.into(), message: message.into(), causes: Vec::new(), fixes: Vec::new() }
@@ -34,10 +34,10 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for CliError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for Failure {}
+impl std::error::Error for CliError {}

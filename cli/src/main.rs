@@ -9,23 +9,23 @@ mod api;
 mod args;
 #[cfg(test)]
 mod arguments;
+mod commands;
 mod completions;
 mod context;
 mod demo;
+mod error_report;
 mod failure;
 mod kube;
 mod output;
 mod process;
-mod report;
-mod value;
-mod verbs;
+mod value_parsers;
 
 use clap::Parser;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    match args::Cli::parse().run() {
+    match args::CausewayCli::parse().run() {
         Ok(code) => code,
-        Err(error) => report::report(&error),
+        Err(error) => error_report::report(&error),
     }
 }

@@ -3,7 +3,7 @@
 mod table;
 mod units;
 
-pub(crate) use table::Table;
+pub(crate) use table::TextTable;
 pub(crate) use units::{duration, instant, list, or_dash, relative, rtt, seconds, yes_no};
 
 use anyhow::{Context, Result};
@@ -13,7 +13,7 @@ use std::io::{ErrorKind, Write};
 
 /// How a result is written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Format {
+pub(crate) enum OutputFormat {
     /// Columns for people and for grep; what is not there is a dash
     #[default]
     Table,
@@ -25,19 +25,19 @@ pub(crate) enum Format {
 
 /// The flag that chooses the format.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
-pub(crate) struct Output {
+pub(crate) struct OutputArgs {
     /// How to write the result
     #[arg(short = 'o', long = "output", value_enum, value_name = "FORMAT", default_value_t)]
-    pub(crate) format: Format,
+    pub(crate) format: OutputFormat,
 }
 
-impl Output {
+impl OutputArgs {
     /// Writes `value` in the format; `table` is its form for people.
     pub(crate) fn show<T: Serialize>(self, value: &T, table: impl FnOnce(&T) -> String) -> Result<()> {
         match self.format {
-            Format::Table => say(&table(value)),
-            Format::Json => say(&serde_json::to_string_pretty(value).context("cannot write JSON")?),
-            Format::Yaml => say(&serde_saphyr::to_string(value).context("cannot write YAML")?),
+            OutputFormat::Table => print(&table(value)),
+            OutputFormat::Json => print(&serde_json::to_string_pretty(value).context("cannot write JSON")?),
+            OutputFormat::Yaml => print(&serde_saphyr::to_string(value).context("cannot write YAML")?),
         }
     }
 }
@@ -60,20 +60,20 @@ pub(crate) enum ListFormat {
 
 /// The flag that chooses the format of a list.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
-pub(crate) struct ListOutput {
+pub(crate) struct ListOutputArgs {
     /// How to write the result
     #[arg(short = 'o', long = "output", value_enum, value_name = "FORMAT", default_value_t)]
     pub(crate) format: ListFormat,
 }
 
 /// Writes `value` as one line of JSON.
-pub(crate) fn say_line(value: &impl Serialize) -> Result<()> {
-    say(&serde_json::to_string(value).context("cannot write JSON")?)
+pub(crate) fn print_json_line(value: &impl Serialize) -> Result<()> {
+    print(&serde_json::to_string(value).context("cannot write JSON")?)
 }
 
 /// Writes `value` as one of many YAML documents.
-pub(crate) fn say_document(value: &impl Serialize) -> Result<()> {
-    say(&format!("---\n{}", serde_saphyr::to_string(value).context("cannot write YAML")?))
+pub(crate) fn print_yaml_document(value: &impl Serialize) -> Result<()> {
+    print(&format!("---\n{}", serde_saphyr::to_string(value).context("cannot write YAML")?))
 }
 
 /// Whoever read standard output closed it: not an error, but the end.
@@ -82,7 +82,7 @@ pub(crate) fn say_document(value: &impl Serialize) -> Result<()> {
 pub(crate) struct OutputClosed;
 
 /// Writes `text` to standard output, with a line end if it has none.
-pub(crate) fn say(text: &str) -> Result<()> {
+pub(crate) fn print(text: &str) -> Result<()> {
     let mut stdout = std::io::stdout().lock();
     let end = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
     match write!(stdout, "{text}{end}").and_then(|()| stdout.flush()) {

@@ -5,14 +5,14 @@
 pub(crate) mod gateway;
 pub(crate) mod sidecar;
 
-use crate::failure::Failure;
+use crate::failure::CliError;
 use causeway_runtime::ConfigErrors;
 
 /// What to tell about a configuration with mistakes: all of them.
-fn refused(command: &str, errors: &ConfigErrors) -> Failure {
-    let count = errors.mistakes.len();
+fn config_error(command: &str, errors: &ConfigErrors) -> CliError {
+    let count = errors.errors.len();
     let what = if count == 1 { "a mistake".to_owned() } else { format!("{count} mistakes") };
-    let mut failure = Failure::new(errors.reason(), format!("the configuration has {what}"));
+    let mut failure = CliError::new(errors.reason(), format!("the configuration has {what}"));
     // one mistake a line
     for mistake in errors.to_string().lines() {
         failure = failure.cause(mistake);
@@ -45,8 +45,8 @@ mod tests {
     #[test]
     fn every_mistake_is_told() {
         let path = std::path::Path::new("gw.toml");
-        let file = causeway_runtime::Reader::parse(path, "a = 1\nb = 2").unwrap();
-        let failure = refused("gateway", &file.finish().unwrap_err());
+        let file = causeway_runtime::ConfigReader::parse(path, "a = 1\nb = 2").unwrap();
+        let failure = config_error("gateway", &file.finish().unwrap_err());
         assert_eq!(failure.message, "the configuration has 2 mistakes");
         assert!(failure.causes[0].starts_with("gw.toml:1: a: "), "{failure:?}");
         assert!(failure.causes[1].starts_with("gw.toml:2: b: "), "{failure:?}");

@@ -179,7 +179,7 @@ fn the_sidecar_of_an_injected_pod_is_right() {
     let container =
         pod["initContainers"].as_array().unwrap().iter().find(|one| one["name"] == "causeway").unwrap();
     let args = container["args"].as_array().unwrap().iter().map(|arg| arg.as_str().unwrap());
-    let pin = causeway_wire::token::ClusterPin {
+    let pin = causeway_wire::join_token::ClusterPin {
         cluster: "iad".parse().unwrap(),
         cluster_id: causeway_model::ClusterId::new(1).unwrap(),
         trust_domain: "iad.mesh".parse().unwrap(),

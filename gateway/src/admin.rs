@@ -8,9 +8,8 @@ mod access;
 pub mod api;
 mod assignments;
 mod audit;
-mod authority;
 mod authorize;
-mod called;
+mod certificate_authority;
 mod check;
 mod credentials;
 mod descriptions;
@@ -18,14 +17,15 @@ mod error;
 mod exports;
 mod extract;
 pub(crate) mod findings;
+mod gateway_names;
 mod gateways;
 #[cfg(test)]
 mod golden;
 mod links;
 #[cfg(test)]
 mod live;
-mod names;
-mod purpose;
+mod name_check;
+mod request_description;
 mod resources;
 mod services;
 mod status;
@@ -34,9 +34,9 @@ mod tests;
 mod tokens;
 mod workloads;
 
-use crate::hub::Hub;
-use crate::peers::Peers;
-use authorize::{Identify, authorize};
+use crate::cluster_peers::ClusterPeers;
+use crate::state::GatewayState;
+use authorize::{AdminAuthenticator, authorize};
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
@@ -45,23 +45,23 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post, put};
 use causeway_catalog::{Command, CommandBody};
-use causeway_store::Proposed;
-use error::{ApiError, UnknownName};
-use extract::Actor;
-use names::Names;
+use causeway_store::CommittedChange;
+use error::{ApiError, UnknownNameError};
+use extract::AuditActor;
+use name_check::NameChecker;
 use std::time::Duration;
 
 pub(crate) use authorize::shared_credential;
-pub use findings::counted;
+pub use findings::pluralize;
 
 /// The largest body of a request, in bytes.
-const MAX_BODY: usize = 64 * 1024;
+const MAX_BODY_BYTES: usize = 64 * 1024;
 /// How long an answer waits for this replica to see the change that was just made.
-const CATCH_UP: Duration = Duration::from_secs(2);
+const REPLICA_WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The admin API of `hub`; `peers` are asked for what only they know. `credential` is the one that gateways write into contexts until it is
 /// replaced.
-pub(crate) fn router(hub: Hub, peers: Peers, credential: String) -> Router {
+pub(crate) fn router(state: GatewayState, peers: ClusterPeers, credential: String) -> Router {
     let routes = Router::new()
         .route("/v1/status", get(status::show))
         .route("/v1/services", get(services::list))
@@ -83,58 +83,61 @@ pub(crate) fn router(hub: Hub, peers: Peers, credential: String) -> Router {
         .route("/v1/exports", get(exports::list))
         .route("/v1/exports/{service}", put(exports::put).delete(exports::delete))
         .route("/v1/backup", get(backup))
-        .route("/v1/ca", get(authority::show))
-        .route("/v1/ca/rotate", post(authority::rotate))
-        .route("/v1/ca/activate", post(authority::activate))
-        .route("/v1/ca/roots/{root}", delete(authority::drop_root))
+        .route("/v1/ca", get(certificate_authority::show))
+        .route("/v1/ca/rotate", post(certificate_authority::rotate))
+        .route("/v1/ca/activate", post(certificate_authority::activate))
+        .route("/v1/ca/roots/{root}", delete(certificate_authority::drop_root))
         .route(
             "/v1/revocations",
-            get(authority::revocations).post(authority::revoke).delete(authority::reinstate),
+            get(certificate_authority::list_revocations)
+                .post(certificate_authority::revoke)
+                .delete(certificate_authority::reinstate),
         )
         .route("/v1/check", get(check::run))
         .route("/v1/audit", get(audit::list))
         .route("/v1/credentials", get(credentials::list).post(credentials::create))
         .route("/v1/credentials/{name}", delete(credentials::revoke))
-        .route("/v1/access/test", post(access::test))
-        .route("/v1/access/report", get(access::report).with_state((hub.clone(), peers)))
-        .route("/v1/apply", post(resources::apply).layer(DefaultBodyLimit::max(resources::MAX_BODY)))
+        .route("/v1/access/test", post(access::test_access))
+        .route("/v1/access/report", get(access::report).with_state((state.clone(), peers)))
+        .route("/v1/apply", post(resources::apply).layer(DefaultBodyLimit::max(resources::MAX_BODY_BYTES)))
         .route(
             "/v1/assignments",
             put(assignments::replace)
-                .patch(assignments::change)
-                .layer(DefaultBodyLimit::max(resources::MAX_BODY)),
+                .patch(assignments::update)
+                .layer(DefaultBodyLimit::max(resources::MAX_BODY_BYTES)),
         )
         .route(
             "/v1/descriptions",
             get(descriptions::show)
                 .put(descriptions::replace)
-                .layer(DefaultBodyLimit::max(resources::MAX_BODY)),
+                .layer(DefaultBodyLimit::max(resources::MAX_BODY_BYTES)),
         )
-        .route_layer(middleware::from_fn(release))
+        .route_layer(middleware::from_fn(release_memory))
         .route("/v1/resources/{kind}", get(resources::list))
         .route("/v1/resources/{kind}/{name}", get(resources::show).delete(resources::remove))
-        .layer(middleware::from_fn_with_state(hub.clone(), suggest))
-        .with_state(hub.clone());
-    guard(routes, authorize::identify(hub, credential))
+        .layer(middleware::from_fn_with_state(state.clone(), suggest_closest_name))
+        .with_state(state.clone());
+    with_common_layers(routes, authorize::authenticator(state, credential))
 }
 
-/// What holds for every request: the credential, the size of bodies, and a [`api::Problem`] for whatever is not there.
-fn guard(routes: Router, identify: Identify) -> Router {
+/// What holds for every request: the credential, the size of bodies, and a [`api::ApiProblem`] for
+/// whatever is not there.
+fn with_common_layers(routes: Router, identify: AdminAuthenticator) -> Router {
     routes
-        .fallback(no_path)
-        .method_not_allowed_fallback(no_method)
-        .layer(DefaultBodyLimit::max(MAX_BODY))
+        .fallback(path_not_found)
+        .method_not_allowed_fallback(method_not_allowed)
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         .layer(middleware::from_fn_with_state(identify, authorize))
 }
 
 /// Adds to the answer that a name is unknown which one was probably meant.
-async fn suggest(State(hub): State<Hub>, request: Request, next: Next) -> Response {
+async fn suggest_closest_name(State(state): State<GatewayState>, request: Request, next: Next) -> Response {
     let mut response = next.run(request).await;
-    let Some(unknown) = response.extensions_mut().remove::<UnknownName>() else { return response };
-    match Names::new(&hub).closest(unknown.takes, &unknown.name) {
+    let Some(unknown) = response.extensions_mut().remove::<UnknownNameError>() else { return response };
+    match NameChecker::new(&state).closest(unknown.kind, &unknown.name) {
         Some(closest) => {
             let mut error = unknown.error;
-            error.problem.message.push_str(&names::meant(Some(&closest)));
+            error.problem.message.push_str(&name_check::did_you_mean(Some(&closest)));
             error.into_response()
         }
         None => response,
@@ -142,14 +145,14 @@ async fn suggest(State(hub): State<Hub>, request: Request, next: Next) -> Respon
 }
 
 /// Gives memory back to the system after a large request, when its answer is told, which may be as large.
-async fn release(request: Request, next: Next) -> Response {
+async fn release_memory(request: Request, next: Next) -> Response {
     let length = request.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-    let is_large = length.is_some_and(|length: usize| length > MAX_BODY);
+    let is_large = length.is_some_and(|length: usize| length > MAX_BODY_BYTES);
     let response = next.run(request).await;
-    if is_large { response.map(crate::memory::released_after) } else { response }
+    if is_large { response.map(crate::malloc_trim::trim_after) } else { response }
 }
 
-async fn no_path(method: Method, uri: Uri) -> ApiError {
+async fn path_not_found(method: Method, uri: Uri) -> ApiError {
     let path: String = uri.path().chars().take(128).collect();
     let message = format!(
         "this gateway has no {method} {path}: compare the path with the API's description, and its release ({}) with yours",
@@ -158,34 +161,38 @@ async fn no_path(method: Method, uri: Uri) -> ApiError {
     ApiError::new(StatusCode::NOT_FOUND, "no-such-path", message)
 }
 
-async fn no_method(method: Method, uri: Uri) -> ApiError {
+async fn method_not_allowed(method: Method, uri: Uri) -> ApiError {
     let path: String = uri.path().chars().take(128).collect();
     let message = format!("{path} does not take {method}: the header Allow says what it takes");
     ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", message)
 }
 
 /// The registry as one file, as the leader has it.
-async fn backup(State(hub): State<Hub>, actor: Actor) -> Result<Response, ApiError> {
-    let current = hub.registry.current().await?;
-    let _ = hub.registry.wait_applied(current.revision(), CATCH_UP).await;
-    let registry = hub.registry.clone();
-    let made = tokio::task::spawn_blocking(move || registry.backup()).await;
-    let bytes = made
-        .map_err(|error| ApiError::of("internal", error))?
-        .map_err(|error| ApiError::of(error.reason(), error))?;
+async fn backup(State(state): State<GatewayState>, actor: AuditActor) -> Result<Response, ApiError> {
+    let current = state.registry.current().await?;
+    let _ = state.registry.wait_applied(current.revision(), REPLICA_WAIT_TIMEOUT).await;
+    let registry = state.registry.clone();
+    let result = tokio::task::spawn_blocking(move || registry.backup()).await;
+    let bytes = result
+        .map_err(|error| ApiError::from_reason("internal", error))?
+        .map_err(|error| ApiError::from_reason(error.reason(), error))?;
     tracing::info!(bytes = bytes.len(), by = actor.0, "a backup was taken");
     Ok(([(CONTENT_TYPE, "application/octet-stream")], bytes).into_response())
 }
 
 /// Makes a change of intent, and waits a little until this replica shows it.
-async fn change(hub: &Hub, by: &Actor, body: impl Into<CommandBody>) -> Result<Proposed, ApiError> {
-    make(hub, crate::hub::command(&by.0, body)).await
+async fn propose_change(
+    state: &GatewayState,
+    by: &AuditActor,
+    body: impl Into<CommandBody>,
+) -> Result<CommittedChange, ApiError> {
+    propose_command(state, crate::state::command(&by.0, body)).await
 }
 
-/// As [`change`], of a command that is written already.
-async fn make(hub: &Hub, command: Command) -> Result<Proposed, ApiError> {
-    let proposed = hub.registry.propose(command).await?;
-    if let Err(lagging) = hub.registry.wait_applied(proposed.revision, CATCH_UP).await {
+/// As [`propose_change`], of a command that is written already.
+async fn propose_command(state: &GatewayState, command: Command) -> Result<CommittedChange, ApiError> {
+    let proposed = state.registry.propose(command).await?;
+    if let Err(lagging) = state.registry.wait_applied(proposed.revision, REPLICA_WAIT_TIMEOUT).await {
         // the change stands; only what is read here shows it later
         tracing::debug!(%lagging, "a change was made that this replica does not show yet");
     }

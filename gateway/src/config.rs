@@ -6,9 +6,9 @@ pub use admin_name::AdminName;
 
 use causeway_forwarder::{MAX_LISTENERS, MAX_THREADS};
 use causeway_model::{ClusterId, ClusterName, GatewayName, GatewayRole, HostPort, Locality, TrustDomain};
-use causeway_runtime::{ConfigDuration, ConfigErrors, LogFormat, Reader, Section};
+use causeway_runtime::{ConfigDuration, ConfigErrors, ConfigReader, ConfigSection, LogFormat};
 use causeway_transport::TransportSettings;
-use causeway_wire::token::JoinToken;
+use causeway_wire::join_token::JoinToken;
 use std::io::Read;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 /// The longest file with a join token that is read, in bytes.
-const MAX_TOKEN: u64 = 1 << 16;
+const MAX_TOKEN_FILE_BYTES: u64 = 1 << 16;
 
 /// What was given on the command line, as text; nothing was checked.
 #[derive(Clone, Debug, Default)]
@@ -69,9 +69,9 @@ pub struct GatewayOptions {
 
 /// Whom an advertised address is told to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Audience {
+pub enum AdvertiseScope {
     /// Sidecars and gateways of the own cluster, and gateways of linked ones.
-    Everybody,
+    All,
     /// Sidecars and gateways of the own cluster.
     Cluster,
     /// Gateways of linked clusters.
@@ -80,27 +80,27 @@ pub enum Audience {
 
 /// An address that is told to others instead of the one listened on: `[cluster=|link=]HOST:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Advertise {
+pub struct AdvertisedAddr {
     /// To whom.
-    pub audience: Audience,
+    pub scope: AdvertiseScope,
     /// What.
     pub addr: HostPort,
 }
 
-impl FromStr for Advertise {
+impl FromStr for AdvertisedAddr {
     type Err = causeway_model::ParseError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (audience, addr) = match text.split_once('=') {
-            Some(("cluster", addr)) => (Audience::Cluster, addr),
-            Some(("link", addr)) => (Audience::Link, addr),
+        let (scope, addr) = match text.split_once('=') {
+            Some(("cluster", addr)) => (AdvertiseScope::Cluster, addr),
+            Some(("link", addr)) => (AdvertiseScope::Link, addr),
             Some(_) => {
                 let rule = "write HOST:PORT, cluster=HOST:PORT or link=HOST:PORT";
                 return Err(causeway_model::ParseError::new("advertised address", text, rule));
             }
-            None => (Audience::Everybody, text),
+            None => (AdvertiseScope::All, text),
         };
-        Ok(Self { audience, addr: addr.parse()? })
+        Ok(Self { scope, addr: addr.parse()? })
     }
 }
 
@@ -125,7 +125,7 @@ pub struct GatewayConfig {
     /// The address of metrics and readiness, if they are served.
     pub telemetry: Option<SocketAddr>,
     /// What is told to others instead of `listen`.
-    pub advertise: Vec<Advertise>,
+    pub advertise: Vec<AdvertisedAddr>,
     /// The trust domain, for the first start of a cluster.
     pub trust_domain: Option<TrustDomain>,
     /// The cluster id, for the first start of a cluster.
@@ -154,13 +154,13 @@ pub struct GatewayConfig {
 
 /// Reads flags and file; every mistake of both is in the error.
 pub fn load(file: Option<&Path>, options: GatewayOptions) -> Result<GatewayConfig, ConfigErrors> {
-    let reader = Reader::open(file)?;
+    let reader = ConfigReader::open(file)?;
     let config = read(&reader, options);
     reader.build(config)
 }
 
 /// A value of a flag, else of the file. A flag that does not parse is a mistake under its own name.
-fn value<T>(section: &Section, key: &str, flag: Option<String>) -> Option<T>
+fn value<T>(section: &ConfigSection, key: &str, flag: Option<String>) -> Option<T>
 where
     T: FromStr<Err: std::fmt::Display> + 'static,
 {
@@ -168,7 +168,7 @@ where
     section.merged(key, flag)
 }
 
-fn values<T>(section: &Section, key: &str, flags: &[String]) -> Vec<T>
+fn values<T>(section: &ConfigSection, key: &str, flags: &[String]) -> Vec<T>
 where
     T: FromStr<Err: std::fmt::Display> + 'static,
 {
@@ -176,8 +176,8 @@ where
     section.merged_list(key, flags)
 }
 
-fn read(reader: &Reader, options: GatewayOptions) -> Option<GatewayConfig> {
-    let top = reader.top();
+fn read(reader: &ConfigReader, options: GatewayOptions) -> Option<GatewayConfig> {
+    let top = reader.root();
     let cluster = value(top, "cluster", options.cluster);
     let name = value(top, "name", options.name).or_else(host_name);
     let region = value::<String>(top, "region", options.region);
@@ -256,7 +256,7 @@ fn host_name() -> Option<GatewayName> {
 /// The join token is a secret: what was given is never shown. A gateway that `has_joined` needs none, so one that cannot be read is no
 /// mistake: the command in `--join "$(causeway token create ...)"` fails while all gateways are stopped.
 fn join_token(
-    top: &Section,
+    top: &ConfigSection,
     flag: Option<String>,
     file: Option<&Path>,
     has_joined: bool,
@@ -288,7 +288,7 @@ fn read_token(path: &Path) -> Result<String, String> {
             _ => Box::new(std::fs::File::open(path)?),
         };
         let mut text = String::new();
-        source.take(MAX_TOKEN).read_to_string(&mut text).map(|_| text)
+        source.take(MAX_TOKEN_FILE_BYTES).read_to_string(&mut text).map(|_| text)
     };
     read().map_err(|error| format!("{} cannot be read: {error}", path.display()))
 }
@@ -302,7 +302,7 @@ fn parse_token(text: &str) -> Result<JoinToken, String> {
     }
 }
 
-fn check_limits(top: &Section, listen: &[SocketAddr], threads: usize, advertise: &[Advertise]) {
+fn check_limits(top: &ConfigSection, listen: &[SocketAddr], threads: usize, advertise: &[AdvertisedAddr]) {
     if listen.len() > MAX_LISTENERS {
         top.reject("listen", format!("{} addresses: at most {MAX_LISTENERS} are possible", listen.len()));
     }
@@ -322,7 +322,7 @@ fn check_limits(top: &Section, listen: &[SocketAddr], threads: usize, advertise:
     }
 }
 
-fn transport(table: &Section, datagram_size: Option<String>) -> TransportSettings {
+fn transport(table: &ConfigSection, datagram_size: Option<String>) -> TransportSettings {
     let mut settings = TransportSettings::default();
     if let Some(size) = value::<u16>(table, "datagram-size", datagram_size) {
         settings.datagram_size = size;
@@ -371,14 +371,14 @@ mod tests {
             ..Default::default()
         };
         let errors = load(None, wrong.clone()).unwrap_err();
-        let keys: Vec<&str> = errors.mistakes.iter().map(|mistake| mistake.key.as_str()).collect();
+        let keys: Vec<&str> = errors.errors.iter().map(|mistake| mistake.key.as_str()).collect();
         assert_eq!(keys, ["--cluster", "--listen"], "{errors}");
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("gateway.toml");
         std::fs::write(&path, "cluster = \"IAD\"\nlisten = []\n").unwrap();
         let errors =
             load(Some(&path), GatewayOptions { cluster: None, listen: Vec::new(), ..wrong }).unwrap_err();
-        let keys: Vec<&str> = errors.mistakes.iter().map(|mistake| mistake.key.as_str()).collect();
+        let keys: Vec<&str> = errors.errors.iter().map(|mistake| mistake.key.as_str()).collect();
         assert_eq!(keys, ["cluster", "listen"], "{errors}");
         let said = errors.to_string();
         assert_eq!(said.matches("\"IAD\"").count(), 1, "{said}");

@@ -4,7 +4,7 @@
 //! name. Which context a command uses is the CLI's decision.
 
 use causeway_runtime::files::{create_private_dir, read_limited, write_private};
-use causeway_runtime::{ConfigErrors, DiskError, Mistake, Reader};
+use causeway_runtime::{ConfigError, ConfigErrors, ConfigReader, DiskError};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
 use std::fmt;
@@ -12,11 +12,11 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// The largest context file that is read, in bytes.
-const MAX_FILE: u64 = 64 * 1024;
+const MAX_FILE_BYTES: u64 = 64 * 1024;
 /// The longest name of a context, in characters.
-const MAX_NAME: usize = 63;
+const MAX_NAME_LEN: usize = 63;
 /// The most gateways that a context names beside the first.
-pub(crate) const MAX_ALSO: usize = 15;
+pub(crate) const MAX_FALLBACK_ADDRS: usize = 15;
 /// How context files end.
 const EXTENSION: &str = "toml";
 
@@ -49,7 +49,7 @@ pub enum ContextError {
         "there is no folder for CLI contexts: none of CAUSEWAY_CONTEXT_DIR, XDG_CONFIG_HOME and HOME is set; \
          set CAUSEWAY_CONTEXT_DIR to one"
     )]
-    NoFolder,
+    NoDirectory,
     /// The name would not be a file's.
     #[error(
         "invalid context name {0:?}: use 1 to 63 letters, digits, '.', '-' and '_', with a letter or digit first"
@@ -70,7 +70,7 @@ impl ContextError {
     /// The stable name of this error in logs and answers.
     pub fn reason(&self) -> &'static str {
         match self {
-            Self::NoFolder => "context_folder",
+            Self::NoDirectory => "context_folder",
             Self::Name(_) => "context_name",
             Self::Disk(error) => error.reason(),
             Self::Content(_) => "context_content",
@@ -89,8 +89,8 @@ impl ContextFile {
     ///
     /// # Errors
     /// Every mistake in the file at once.
-    pub fn parse(path: &Path, text: &str) -> Result<Self, ContextError> {
-        let file = Reader::parse(path, text)?;
+    pub fn parse(path: &Path, to_toml: &str) -> Result<Self, ContextError> {
+        let file = ConfigReader::parse(path, to_toml)?;
         let admin = file.required::<String>("admin");
         if admin.as_deref().is_some_and(|admin| !admin.starts_with("https://")) {
             file.reject("admin", "write https://HOST:PORT");
@@ -101,10 +101,10 @@ impl ContextFile {
         }
         let ca = file.required::<String>("ca");
         let also = file.list::<String>("also");
-        if also.len() > MAX_ALSO || also.iter().any(|admin| !admin.starts_with("https://")) {
+        if also.len() > MAX_FALLBACK_ADDRS || also.iter().any(|admin| !admin.starts_with("https://")) {
             file.reject(
                 "also",
-                format!("write a list of up to {MAX_ALSO} addresses, each https://HOST:PORT"),
+                format!("write a list of up to {MAX_FALLBACK_ADDRS} addresses, each https://HOST:PORT"),
             );
         }
         let also: Vec<String> = also.iter().map(|admin| admin.trim_end_matches('/').to_owned()).collect();
@@ -121,13 +121,13 @@ impl ContextFile {
     /// # Errors
     /// The file cannot be read, or is not a context.
     pub fn read(path: &Path) -> Result<Self, ContextError> {
-        let bytes = read_limited(path, MAX_FILE)?;
+        let bytes = read_limited(path, MAX_FILE_BYTES)?;
         match String::from_utf8(bytes) {
-            Ok(text) => Self::parse(path, &text),
+            Ok(to_toml) => Self::parse(path, &to_toml),
             Err(error) => {
                 let problem = format!("not UTF-8: {error}");
-                let mistake = Mistake { key: String::new(), value: None, problem, line: None };
-                Err(ConfigErrors { path: path.to_owned(), mistakes: vec![mistake] }.into())
+                let mistake = ConfigError { key: String::new(), value: None, problem, line: None };
+                Err(ConfigErrors { path: path.to_owned(), errors: vec![mistake] }.into())
             }
         }
     }
@@ -136,7 +136,7 @@ impl ContextFile {
     ///
     /// # Errors
     /// It has no form as TOML.
-    pub fn text(&self) -> Result<String, ContextError> {
+    pub fn to_toml(&self) -> Result<String, ContextError> {
         Ok(format!("# How to reach and trust a cluster. Keep it secret.\n{}", toml::to_string_pretty(self)?))
     }
 
@@ -145,26 +145,27 @@ impl ContextFile {
     /// # Errors
     /// The disk refused; an old file is then as it was.
     pub fn write(&self, path: &Path) -> Result<(), ContextError> {
-        let text = self.text()?;
+        let to_toml = self.to_toml()?;
         if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
             create_private_dir(dir)?;
         }
-        Ok(write_private(path, text.as_bytes())?)
+        Ok(write_private(path, to_toml.as_bytes())?)
     }
 }
 
-/// The folder of contexts: `CAUSEWAY_CONTEXT_DIR`, else `causeway/contexts` in `XDG_CONFIG_HOME`, else the same in
-/// `~/.config`. `variable` looks up an environment variable; an empty one counts as unset.
+/// The folder of contexts: `CAUSEWAY_CONTEXT_DIR`, else `causeway/contexts` in `XDG_CONFIG_HOME`,
+/// else the same in `~/.config`. `variable` looks up an environment variable; an empty one counts
+/// as unset.
 ///
 /// # Errors
-/// [`ContextError::NoFolder`] if none is set.
+/// [`ContextError::NoDirectory`] if none is set.
 pub fn context_dir(variable: impl Fn(&str) -> Option<OsString>) -> Result<PathBuf, ContextError> {
     let folder = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     if let Some(own) = folder("CAUSEWAY_CONTEXT_DIR") {
         return Ok(own);
     }
     let config = folder("XDG_CONFIG_HOME").or_else(|| folder("HOME").map(|home| home.join(".config")));
-    config.map(|config| config.join("causeway/contexts")).ok_or(ContextError::NoFolder)
+    config.map(|config| config.join("causeway/contexts")).ok_or(ContextError::NoDirectory)
 }
 
 /// The file of context `name` in the folder `dir`.
@@ -174,10 +175,10 @@ pub fn context_dir(variable: impl Fn(&str) -> Option<OsString>) -> Result<PathBu
 pub fn context_path(dir: &Path, name: &str) -> Result<PathBuf, ContextError> {
     let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     let valid = name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name.len() <= MAX_NAME
+        && name.len() <= MAX_NAME_LEN
         && name.chars().all(inner);
     if !valid {
-        return Err(ContextError::Name(name.chars().take(MAX_NAME).collect()));
+        return Err(ContextError::Name(name.chars().take(MAX_NAME_LEN).collect()));
     }
     Ok(dir.join(format!("{name}.{EXTENSION}")))
 }

@@ -8,7 +8,7 @@ mod inspect;
 
 pub use inspect::inspect;
 
-use causeway_runtime::files::open_itself;
+use causeway_runtime::files::open_no_follow;
 use causeway_runtime::{DiskError, Readiness};
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Write};
@@ -19,27 +19,27 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 /// How often it is tried.
-const EVERY: Duration = Duration::from_secs(10);
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// A try that takes longer is a failure: the disk hangs.
-const STUCK: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The file that is written and removed.
-const NAME: &str = ".write-test";
+const PROBE_FILE: &str = ".write-test";
 /// Its size in bytes: a few pages of the registry's file.
-const SIZE: usize = 64 * 1024;
+const PROBE_BYTES: usize = 64 * 1024;
 /// What is told of a disk in the list of what keeps a process from being ready.
-const READINESS: &str = "disk";
+const READINESS_KEY: &str = "disk";
 
 /// Proves that `dir` can be written: a file is written, flushed to the disk and removed. Returns how long that took. Blocks.
 ///
 /// # Errors
 /// A step failed; the error names the folder, the cause and what to try.
-pub(crate) fn prove(dir: &Path) -> Result<Duration, DiskError> {
-    let (path, begun) = (dir.join(NAME), Instant::now());
+pub(crate) fn check_writable(dir: &Path) -> Result<Duration, DiskError> {
+    let (path, started) = (dir.join(PROBE_FILE), Instant::now());
     let write = || {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true).mode(0o600);
-        let mut file = open_itself(&mut options, &path)?;
-        file.write_all(&[0; SIZE])?;
+        let mut file = open_no_follow(&mut options, &path)?;
+        file.write_all(&[0; PROBE_BYTES])?;
         file.sync_all()
     };
     let written = write();
@@ -52,19 +52,19 @@ pub(crate) fn prove(dir: &Path) -> Result<Duration, DiskError> {
         .and(removed)
         .and_then(|()| flushed())
         .map_err(|source| DiskError::new("write into", dir, source))?;
-    Ok(begun.elapsed())
+    Ok(started.elapsed())
 }
 
 /// The room on a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Space {
+pub(crate) struct DiskSpace {
     /// What this user may still fill.
     pub(crate) free: u64,
     /// All of it.
     pub(crate) total: u64,
 }
 
-impl Space {
+impl DiskSpace {
     /// The room on the file system that `dir` is on.
     pub(crate) fn of(dir: &Path) -> std::io::Result<Self> {
         let stat = rustix::fs::statvfs(dir)?;
@@ -75,32 +75,32 @@ impl Space {
 
 /// What the tries showed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tried {
+pub(crate) struct DiskStatus {
     /// How long the last good one took.
-    pub(crate) took: Duration,
+    pub(crate) latency: Duration,
     /// Why the last one failed, and since when they do.
-    pub(crate) failed: Option<(String, Instant)>,
+    pub(crate) failure: Option<(String, Instant)>,
 }
 
 /// The disk of a data directory, as it is found to be.
 #[derive(Debug)]
-pub(crate) struct DiskWatch {
+pub(crate) struct DiskMonitor {
     dirs: Vec<PathBuf>,
-    tried: Mutex<Tried>,
+    status: Mutex<DiskStatus>,
 }
 
-impl DiskWatch {
+impl DiskMonitor {
     /// The first of `dirs` is the data directory.
     pub(crate) fn new(dirs: Vec<PathBuf>) -> Self {
-        Self { dirs, tried: Mutex::default() }
+        Self { dirs, status: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Tried> {
-        self.tried.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, DiskStatus> {
+        self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What the tries showed so far.
-    pub(crate) fn tried(&self) -> Tried {
+    pub(crate) fn status(&self) -> DiskStatus {
         self.lock().clone()
     }
 
@@ -110,62 +110,62 @@ impl DiskWatch {
     }
 
     /// Tries until `stop`, and blocks `readiness` while the disk cannot be written.
-    pub(crate) async fn keep(self: Arc<Self>, readiness: Readiness, stop: CancellationToken) {
+    pub(crate) async fn run(self: Arc<Self>, readiness: Readiness, stop: CancellationToken) {
         loop {
             tokio::select! {
-                () = tokio::time::sleep(EVERY) => {}
+                () = tokio::time::sleep(PROBE_INTERVAL) => {}
                 () = stop.cancelled() => return,
             }
             let disk = self.clone();
-            let mut trying = tokio::task::spawn_blocking(move || disk.try_all());
-            let outcome = match tokio::time::timeout(STUCK, &mut trying).await {
+            let mut probe = tokio::task::spawn_blocking(move || disk.probe_all());
+            let outcome = match tokio::time::timeout(PROBE_TIMEOUT, &mut probe).await {
                 Ok(outcome) => outcome,
                 Err(_) => {
                     let cause = format!(
-                        "writing into {} takes longer than {STUCK:?}; the disk hangs: see the host's kernel log",
+                        "writing into {} takes longer than {PROBE_TIMEOUT:?}; the disk hangs: see the host's kernel log",
                         self.dir().display()
                     );
-                    self.note(Err(cause), Instant::now(), &readiness);
+                    self.record(Err(cause), Instant::now(), &readiness);
                     // a second try would hang, too
                     tokio::select! {
-                        outcome = trying => outcome,
+                        outcome = probe => outcome,
                         () = stop.cancelled() => return,
                     }
                 }
             };
             let outcome = outcome.unwrap_or_else(|error| Err(error.to_string()));
-            self.note(outcome, Instant::now(), &readiness);
+            self.record(outcome, Instant::now(), &readiness);
         }
     }
 
     /// Tries every directory; how long the slowest took, or why one failed. Blocks.
-    fn try_all(&self) -> Result<Duration, String> {
+    fn probe_all(&self) -> Result<Duration, String> {
         let mut slowest = Duration::ZERO;
         for dir in &self.dirs {
-            slowest = slowest.max(prove(dir).map_err(|error| error.to_string())?);
+            slowest = slowest.max(check_writable(dir).map_err(|error| error.to_string())?);
         }
         Ok(slowest)
     }
 
     /// Takes the outcome of a try; the first of several failures is logged.
-    fn note(&self, outcome: Result<Duration, String>, now: Instant, readiness: &Readiness) {
-        let mut tried = self.lock();
+    fn record(&self, outcome: Result<Duration, String>, now: Instant, readiness: &Readiness) {
+        let mut status = self.lock();
         match outcome {
             Ok(took) => {
-                if let Some((_, since)) = tried.failed.take() {
+                if let Some((_, since)) = status.failure.take() {
                     let after = now.saturating_duration_since(since);
                     tracing::info!(?after, "the disk can be written again");
                 }
-                tried.took = took;
-                readiness.recover(READINESS);
+                status.latency = took;
+                readiness.recover(READINESS_KEY);
             }
             Err(cause) => {
-                let since = tried.failed.as_ref().map(|(_, since)| *since);
+                let since = status.failure.as_ref().map(|(_, since)| *since);
                 if since.is_none() {
                     tracing::error!(cause, "this gateway is not ready: its disk cannot be written");
                 }
-                readiness.fail(READINESS, cause.clone());
-                tried.failed = Some((cause, since.unwrap_or(now)));
+                readiness.fail(READINESS_KEY, cause.clone());
+                status.failure = Some((cause, since.unwrap_or(now)));
             }
         }
     }
@@ -175,24 +175,24 @@ impl DiskWatch {
 mod tests {
     use super::*;
     use crate::config::{GatewayOptions, load};
-    use crate::start::Gateway;
+    use crate::lifecycle::Gateway;
     use std::process::Command;
 
     #[test]
     fn a_good_disk_is_left_as_it_was() {
         let dir = tempfile::tempdir().unwrap();
-        prove(dir.path()).unwrap();
-        std::fs::write(dir.path().join(NAME), "of a process that was killed meanwhile").unwrap();
-        prove(dir.path()).unwrap();
+        check_writable(dir.path()).unwrap();
+        std::fs::write(dir.path().join(PROBE_FILE), "of a process that was killed meanwhile").unwrap();
+        check_writable(dir.path()).unwrap();
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
-        let space = Space::of(dir.path()).unwrap();
+        let space = DiskSpace::of(dir.path()).unwrap();
         assert!(space.total >= space.free && space.total > 0, "{space:?}");
     }
 
     #[test]
     fn a_folder_that_is_not_there_is_named() {
         let dir = tempfile::tempdir().unwrap().path().join("gone");
-        let said = prove(&dir).unwrap_err().to_string();
+        let said = check_writable(&dir).unwrap_err().to_string();
         assert!(said.starts_with(&format!("cannot write into {}: ", dir.display())), "{said}");
         assert!(said.contains("check the path"), "{said}");
     }
@@ -230,19 +230,19 @@ mod tests {
     #[test]
     fn a_full_or_read_only_disk_is_said_to_be() {
         let Some(disk) = Mounted::of(256) else { return };
-        prove(disk.0.path()).unwrap();
+        check_writable(disk.0.path()).unwrap();
         let ballast = disk.0.path().join("ballast");
         let filled = std::fs::write(&ballast, vec![1; 1 << 20]);
-        assert!(filled.is_err() && Space::of(disk.0.path()).unwrap().free < SIZE as u64);
-        let full = prove(disk.0.path()).unwrap_err();
+        assert!(filled.is_err() && DiskSpace::of(disk.0.path()).unwrap().free < PROBE_BYTES as u64);
+        let full = check_writable(disk.0.path()).unwrap_err();
         assert_eq!(full.reason(), "disk_full");
         assert!(full.to_string().contains("free space on that file system"), "{full}");
         std::fs::remove_file(ballast).unwrap();
         disk.remount("ro");
-        let read_only = prove(disk.0.path()).unwrap_err();
+        let read_only = check_writable(disk.0.path()).unwrap_err();
         assert_eq!(read_only.reason(), "disk_read_only");
         disk.remount("rw");
-        prove(disk.0.path()).unwrap();
+        check_writable(disk.0.path()).unwrap();
         assert_eq!(std::fs::read_dir(disk.0.path()).unwrap().count(), 0, "nothing is left behind");
     }
 
@@ -280,9 +280,9 @@ mod tests {
     async fn a_gateway_is_not_ready_while_its_disk_cannot_be_written() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
-        let (watch, readiness) = (Arc::new(DiskWatch::new(vec![data.clone()])), Readiness::new());
+        let (watch, readiness) = (Arc::new(DiskMonitor::new(vec![data.clone()])), Readiness::new());
         let stop = CancellationToken::new();
-        let kept = tokio::spawn(watch.clone().keep(readiness.clone(), stop.clone()));
+        let kept = tokio::spawn(watch.clone().run(readiness.clone(), stop.clone()));
         let until = async |ready: bool| {
             tokio::time::timeout(Duration::from_secs(600), async {
                 while readiness.is_ready() != ready {
@@ -294,14 +294,14 @@ mod tests {
         };
         until(false).await;
         assert!(readiness.pending()[0].starts_with("disk: cannot write into "), "{:?}", readiness.pending());
-        let (cause, since) = watch.tried().failed.unwrap();
+        let (cause, since) = watch.status().failure.unwrap();
         assert!(cause.contains("data"), "{cause}");
         std::fs::create_dir(&data).unwrap();
         until(true).await;
-        assert_eq!(watch.tried().failed, None);
+        assert_eq!(watch.status().failure, None);
         std::fs::remove_dir(&data).unwrap();
         until(false).await;
-        assert!(watch.tried().failed.unwrap().1 >= since, "another failure has a time of its own");
+        assert!(watch.status().failure.unwrap().1 >= since, "another failure has a time of its own");
         stop.cancel();
         kept.await.unwrap();
     }

@@ -8,8 +8,8 @@ use causeway_catalog::Catalog;
 use causeway_model::{
     AccessMode, AccessPolicy, AccessTarget, DryRunRefusal, PolicyName, Revision, ServiceName, SpiffeRole,
 };
-use causeway_policy::DryRunTally;
-use causeway_wire::ctl::DryRunReport;
+use causeway_policy::DryRunCounter;
+use causeway_wire::control::DryRunReport;
 use causeway_wire::peer::{DryRunCounts, MAX_DRY_RUN_REFUSALS};
 use std::collections::BTreeMap;
 use std::mem;
@@ -17,12 +17,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The most callers that are told apart of one service.
-const MAX_OF_SERVICE: usize = 256;
+const MAX_CALLERS_PER_SERVICE: usize = 256;
 
 /// The counts, and the policies that they are of.
 #[derive(Debug)]
-pub(crate) struct DryRuns {
-    tally: DryRunTally,
+pub(crate) struct DryRunStats {
+    tally: DryRunCounter,
     /// Since when nothing is missing.
     since: Instant,
     revision: Revision,
@@ -30,10 +30,10 @@ pub(crate) struct DryRuns {
     policies: BTreeMap<PolicyName, (Arc<AccessPolicy>, Instant)>,
 }
 
-impl DryRuns {
+impl DryRunStats {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
-            tally: DryRunTally::new(MAX_DRY_RUN_REFUSALS, MAX_OF_SERVICE),
+            tally: DryRunCounter::new(MAX_DRY_RUN_REFUSALS, MAX_CALLERS_PER_SERVICE),
             since: now,
             revision: Revision::default(),
             policies: BTreeMap::new(),
@@ -76,23 +76,23 @@ impl DryRuns {
         report: DryRunReport,
     ) {
         self.handle_catalog(now, catalog);
-        let mut believed = false;
+        let mut accepted = false;
         for refusal in report.refusals {
-            if serves(&refusal.service) && self.is_of_today(now, catalog, &refusal) {
+            if serves(&refusal.service) && self.matches_current_policies(now, catalog, &refusal) {
                 self.tally.add(now, refusal);
-                believed = true;
+                accepted = true;
             }
         }
         // of what they are, only the others that came with them tell
-        if believed {
+        if accepted {
             self.tally.add_others(report.others);
         }
     }
 
     /// Whether the policies that there are now may have said so. A sidecar tells what it saw some seconds ago.
-    fn is_of_today(&self, now: Instant, catalog: &Catalog, refusal: &DryRunRefusal) -> bool {
+    fn matches_current_policies(&self, now: Instant, catalog: &Catalog, refusal: &DryRunRefusal) -> bool {
         let at = now.checked_sub(Duration::from_millis(refusal.ago_ms));
-        let mut rehearsed = false;
+        let mut dry_run = false;
         for (name, policy) in catalog.access_policies_of(&refusal.service) {
             if self.policies.get(name).is_none_or(|(_, since)| at.is_none_or(|at| at < *since)) {
                 return false;
@@ -100,9 +100,9 @@ impl DryRuns {
             let denies = |(rule, index): &(PolicyName, u16)| {
                 rule == name && usize::from(*index) < policy.rules().len()
             };
-            rehearsed |= policy.mode() == AccessMode::DryRun && refusal.rule.as_ref().is_none_or(denies);
+            dry_run |= policy.mode() == AccessMode::DryRun && refusal.rule.as_ref().is_none_or(denies);
         }
-        rehearsed && matches!(refusal.caller.role(), SpiffeRole::Workload { .. })
+        dry_run && matches!(refusal.caller.role(), SpiffeRole::Workload { .. })
     }
 
     /// What was counted.
@@ -120,8 +120,8 @@ impl DryRuns {
         &self,
         now: Instant,
     ) -> impl Iterator<Item = (&PolicyName, &AccessTarget, Duration)> {
-        let rehearsed = self.policies.iter().filter(|(_, (policy, _))| policy.mode() == AccessMode::DryRun);
-        rehearsed.map(move |(name, (policy, since))| {
+        let dry_run = self.policies.iter().filter(|(_, (policy, _))| policy.mode() == AccessMode::DryRun);
+        dry_run.map(move |(name, (policy, since))| {
             (name, policy.service(), now.saturating_duration_since(*since))
         })
     }
@@ -135,7 +135,7 @@ mod tests {
 
     struct World {
         catalog: Catalog,
-        dry_runs: DryRuns,
+        dry_runs: DryRunStats,
         start: Instant,
     }
 
@@ -163,7 +163,7 @@ mod tests {
                 probe_key: (Epoch(1), [1; 32].into()),
             };
             let start = Instant::now();
-            let mut world = Self { catalog: Catalog::new(), dry_runs: DryRuns::new(start), start };
+            let mut world = Self { catalog: Catalog::new(), dry_runs: DryRunStats::new(start), start };
             world.change(0, init);
             world
         }

@@ -5,31 +5,31 @@
 //! operators ([`admin`]). What it knows is in one place, the `hub`.
 
 pub mod admin;
-mod authority;
-mod bucket;
+mod ca_rotation;
+mod cluster_peers;
 pub mod config;
 pub mod context;
-mod control;
 pub mod disk;
 mod dry_runs;
-mod hub;
-mod instance;
+mod instance_watch;
+mod join_tokens;
+mod lifecycle;
 mod links;
-mod members;
-mod memory;
+mod malloc_trim;
+mod membership;
 mod node;
-mod operator;
-mod peers;
-mod protocols;
-mod renew;
+mod operator_access;
+mod protocol_mismatch;
 pub mod restore;
+mod revalidation;
 mod server;
-mod siblings;
-mod start;
-mod tokens;
-mod trusted;
-mod watched;
+mod sessions;
+mod sibling_status;
+mod state;
+mod svid_renewal;
+mod token_bucket;
+mod workload_id;
 
 pub use config::{GatewayConfig, GatewayOptions};
+pub use lifecycle::{Gateway, run};
 pub use node::NodeError;
-pub use start::{Gateway, run};

@@ -9,36 +9,36 @@ mod dial;
 mod error;
 mod health;
 mod introduction;
-mod pair;
+mod pairing;
 mod serve;
 mod session;
 mod status;
 mod transit;
 
 pub(crate) use error::LinkError;
-pub(crate) use health::{Bulletin, Health, PairStatus, hear_sibling};
-pub(crate) use pair::{accept, invite};
+pub(crate) use health::{LinkMonitor, PairReportBus, PairStats, handle_sibling_reports};
+pub(crate) use pairing::{accept, invite};
 pub(crate) use serve::serve;
-pub(crate) use status::{LinkCollector, state};
-pub(crate) use transit::{Transit, hear_reaches, reaches, via};
+pub(crate) use status::{LinkCollector, link_state};
+pub(crate) use transit::{TransitRouter, handle_sibling_reach, reachable_clusters, via};
 
-use crate::hub::Hub;
+use crate::state::GatewayState;
 use std::time::Duration;
 
 /// How long a connection to one address may take.
-const CONNECT_WITHIN: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the first frame of a connection may take.
-const HELLO_WITHIN: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a frame may take to be written: a peer that reads nothing for so long is given up.
-const WRITE_WITHIN: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the last frame of a connection may take to arrive.
-const FAREWELL: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The name that is given to TLS. It is not sent, and nobody checks it: identities are SPIFFE IDs.
 const SERVER_NAME: &str = "causeway";
 
 /// Starts what keeps links going: calling the gateways of linked clusters, telling who hears whom, and who is reached through whom.
-pub(crate) fn start(hub: &Hub) {
-    dial::start(hub);
-    health::start(hub);
-    transit::start(hub);
+pub(crate) fn start(state: &GatewayState) {
+    dial::start(state);
+    health::start(state);
+    transit::start(state);
 }

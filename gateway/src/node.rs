@@ -10,16 +10,17 @@
 //! DATA-DIR/registry/      the registry's replica
 //! ```
 
-mod files;
-mod first;
+mod address_conflict;
+mod bootstrap;
+mod data_dir;
 mod join;
-mod occupied;
 
-pub(crate) use files::{Files, encode_roots};
-pub(crate) use occupied::Occupant;
+pub(crate) use address_conflict::AddressOccupant;
+pub(crate) use data_dir::{GatewayDataDir, encode_roots};
 
-use crate::config::{Audience, GatewayConfig};
+use crate::config::{AdvertiseScope, GatewayConfig};
 use crate::restore::recover_command;
+use address_conflict::{OccupantQuery, find_occupant};
 use causeway_identity::{
     BundleStore, CaKey, ClusterCa, IdentityError, KeyPair, SealKey, Sealed, Svid, SvidSource, TrustBundle,
 };
@@ -27,7 +28,6 @@ use causeway_model::{
     ClusterFacts, GatewayFacts, GatewayName, GatewayRole, HostPort, Locality, NodeId, SpiffeId,
 };
 use causeway_transport::TransportSettings;
-use occupied::{Question, occupant};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -125,7 +125,7 @@ pub enum NodeError {
         /// The cluster.
         cluster: String,
         /// Who answers.
-        occupant: Box<Occupant>,
+        occupant: Box<AddressOccupant>,
     },
     /// The seal key is not there.
     #[error(
@@ -155,7 +155,7 @@ struct Inner {
     bundles: BundleStore,
     svid: SvidSource,
     seal: Option<SealKey>,
-    files: Files,
+    files: GatewayDataDir,
     incarnation: u64,
     listen: Vec<SocketAddr>,
     transport: TransportSettings,
@@ -164,25 +164,25 @@ struct Inner {
 
 /// This gateway; cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Node(Arc<Inner>);
+pub(crate) struct LocalNode(Arc<Inner>);
 
-impl Node {
+impl LocalNode {
     /// Opens the data directory, or makes it: the first gateway of a cluster, or one that joins with a token.
     /// Returns the command that makes the cluster, when this is its first start.
     pub(crate) async fn open(
         config: &GatewayConfig,
         listen: &[SocketAddr],
     ) -> Result<(Self, Option<causeway_catalog::InitCluster>), NodeError> {
-        let files = Files::open(&config.data_dir)?;
-        let facts = |node| advertised(config, listen, node);
+        let files = GatewayDataDir::open(&config.data_dir)?;
+        let facts = |node| advertised_facts(config, listen, node);
         let (file, svid, seal, init) = match files.load_node()? {
             Some(file) => {
-                check_same(config, &file)?;
+                check_matches_config(config, &file)?;
                 files.check_registry(&file)?;
                 let seal = files.load_seal(config.seal_key_file.as_deref(), file.role)?;
                 let svid = files.load_identity(&file.spiffe_id())?;
                 // of a start that ended just before it would have done this
-                files.forget_join_key();
+                files.remove_join_key();
                 (file, svid, seal, None)
             }
             None => match &config.join {
@@ -191,13 +191,13 @@ impl Node {
                     (joined.file, joined.svid, joined.seal, None)
                 }
                 None => {
-                    refuse_second(config, listen, &facts(NodeId::ANY)).await?;
-                    let first = first::found(config, facts, &files)?;
+                    check_cluster_is_new(config, listen, &facts(NodeId::ANY)).await?;
+                    let first = bootstrap::create_cluster(config, facts, &files)?;
                     (first.file, first.svid, Some(first.seal), Some(first.init))
                 }
             },
         };
-        let roots = files::decode_roots(&files, &file)?;
+        let roots = data_dir::decode_roots(&files, &file)?;
         let bundle = TrustBundle::new(file.cluster.trust_domain.clone(), roots.clone())
             .map_err(NodeError::identity("the cluster's root certificates"))?;
         let bundles = BundleStore::new();
@@ -226,11 +226,11 @@ impl Node {
     }
 
     /// A gateway of another cluster that answers where this one is to be reached. Takes up to 2 s.
-    pub(crate) async fn occupant(&self) -> Option<Occupant> {
+    pub(crate) async fn find_occupant(&self) -> Option<AddressOccupant> {
         let addrs = self.addresses();
         let own = Some(&self.cluster().trust_domain);
         let (listen, settings) = (&self.0.listen, &self.0.transport);
-        occupant(Question { addrs: &addrs, listen, own, settings }).await
+        find_occupant(OccupantQuery { addrs: &addrs, listen, own, settings }).await
     }
 
     pub(crate) fn id(&self) -> NodeId {
@@ -243,7 +243,7 @@ impl Node {
     }
 
     /// Says on disk that the first start is complete.
-    pub(crate) fn complete(&self) -> Result<(), NodeError> {
+    pub(crate) fn finish_first_start(&self) -> Result<(), NodeError> {
         self.0.files.save_node(&self.0.file)
     }
 
@@ -292,7 +292,7 @@ impl Node {
     }
 
     /// Told when [`Self::facts`] changes.
-    pub(crate) fn facts_changes(&self) -> watch::Receiver<Option<Vec<HostPort>>> {
+    pub(crate) fn watch_facts(&self) -> watch::Receiver<Option<Vec<HostPort>>> {
         self.0.link_addrs.subscribe()
     }
 
@@ -341,11 +341,11 @@ impl Node {
 
     /// The operator's credential: the same at every signing gateway, because it is derived from the seal key.
     pub(crate) fn credential(&self) -> Option<String> {
-        self.credential_of(&[])
+        self.credential_for(&[])
     }
 
     /// The one that replaced it, with the id of that replacement.
-    pub(crate) fn credential_of(&self, replacement: &[u8]) -> Option<String> {
+    pub(crate) fn credential_for(&self, replacement: &[u8]) -> Option<String> {
         let seal = self.seal()?.to_hex();
         let key = causeway_wire::derive_key(&hex32(&seal)?, "causeway operator credential", replacement);
         Some(data_encoding::BASE64URL_NOPAD.encode(&key))
@@ -424,7 +424,7 @@ pub(crate) fn seal_context(cluster: &ClusterFacts) -> Vec<u8> {
     format!("causeway ca {}", cluster.trust_domain).into_bytes()
 }
 
-fn check_same(config: &GatewayConfig, file: &NodeFile) -> Result<(), NodeError> {
+fn check_matches_config(config: &GatewayConfig, file: &NodeFile) -> Result<(), NodeError> {
     let path = config.data_dir.display().to_string();
     let other = |found: String, wanted: String| NodeError::OtherCluster { path: path.clone(), found, wanted };
     if file.cluster.name != config.cluster {
@@ -458,15 +458,15 @@ fn addresses(facts: &GatewayFacts) -> Vec<HostPort> {
 }
 
 /// Refuses to make a cluster that exists: a second replica that is started like the first one would.
-async fn refuse_second(
+async fn check_cluster_is_new(
     config: &GatewayConfig,
     listen: &[SocketAddr],
     facts: &GatewayFacts,
 ) -> Result<(), NodeError> {
     let addrs = addresses(facts);
-    let question = Question { addrs: &addrs, listen, own: None, settings: &config.transport };
-    let Some(occupant) = occupant(question).await else { return Ok(()) };
-    if occupant.is_of(&config.cluster, config.trust_domain.as_ref()) {
+    let query = OccupantQuery { addrs: &addrs, listen, own: None, settings: &config.transport };
+    let Some(occupant) = find_occupant(query).await else { return Ok(()) };
+    if occupant.belongs_to(&config.cluster, config.trust_domain.as_ref()) {
         return Err(NodeError::Exists { cluster: config.cluster.to_string(), occupant: Box::new(occupant) });
     }
     tracing::warn!(
@@ -477,12 +477,12 @@ async fn refuse_second(
 }
 
 /// This gateway as others reach it: what it advertises, else what it listens on.
-fn advertised(config: &GatewayConfig, listen: &[SocketAddr], node: NodeId) -> GatewayFacts {
-    let told = |audience: Audience| -> Vec<HostPort> {
+fn advertised_facts(config: &GatewayConfig, listen: &[SocketAddr], node: NodeId) -> GatewayFacts {
+    let told = |scope: AdvertiseScope| -> Vec<HostPort> {
         let told: Vec<HostPort> = config
             .advertise
             .iter()
-            .filter(|told| told.audience == audience || told.audience == Audience::Everybody)
+            .filter(|told| told.scope == scope || told.scope == AdvertiseScope::All)
             .map(|told| told.addr.clone())
             .collect();
         let own = listen.iter().filter(|addr| !addr.ip().is_unspecified()).map(|&addr| HostPort::from(addr));
@@ -492,7 +492,7 @@ fn advertised(config: &GatewayConfig, listen: &[SocketAddr], node: NodeId) -> Ga
         node,
         role: config.role,
         locality: config.locality.clone(),
-        cluster_addrs: told(Audience::Cluster),
-        link_addrs: told(Audience::Link),
+        cluster_addrs: told(AdvertiseScope::Cluster),
+        link_addrs: told(AdvertiseScope::Link),
     }
 }

@@ -5,16 +5,16 @@
 //! replicas belong to the group that was lost, and two groups of one cluster would contradict each other.
 //! [`recover`] does the same with the registry of a gateway that was stopped, in its own data directory.
 
+mod command_line;
 mod recover;
-mod way;
 
+pub(crate) use command_line::recover_command;
 pub use recover::{Recovered, recover};
-pub(crate) use way::recover_command;
 
-use crate::node::{Files, NodeError, NodeFile, encode_roots, seal_context};
+use crate::node::{GatewayDataDir, NodeError, NodeFile, encode_roots, seal_context};
 use causeway_identity::{CaKey, ClusterCa, GATEWAY_SVID_TTL, IdentityError, KeyPair, SealKey, Sealed, Svid};
 use causeway_model::{ClusterName, GatewayFacts, GatewayRole, NodeId, Revision, SpiffeId};
-use causeway_store::{Backup, BackupError, StoreConfig, StoreError};
+use causeway_store::{BackupError, RegistryBackup, StoreConfig, StoreError};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -108,17 +108,21 @@ pub fn restore(
     data_dir: &Path,
     seal_key_file: &Path,
 ) -> Result<Restored, RestoreError> {
-    let backup =
-        Backup::read(backup).map_err(|source| RestoreError::Backup { path: from.to_owned(), source })?;
-    let files = Files::open(data_dir)?;
+    let backup = RegistryBackup::read(backup)
+        .map_err(|source| RestoreError::Backup { path: from.to_owned(), source })?;
+    let files = GatewayDataDir::open(data_dir)?;
     if files.load_node()?.is_some() {
         return Err(RestoreError::Occupied { path: data_dir.to_owned() });
     }
-    fill(&files, backup, seal_key_file)
+    write_data_dir(&files, backup, seal_key_file)
 }
 
 /// Writes the files of a new gateway whose registry is that of `backup`.
-fn fill(files: &Files, backup: Backup, seal_key_file: &Path) -> Result<Restored, RestoreError> {
+fn write_data_dir(
+    files: &GatewayDataDir,
+    backup: RegistryBackup,
+    seal_key_file: &Path,
+) -> Result<Restored, RestoreError> {
     let seal = files.load_seal(Some(seal_key_file), GatewayRole::Gateway)?;
     let ca = open_ca(&backup, seal.as_ref(), seal_key_file)?;
     let node = NodeId(rand::random::<u64>().max(1));
@@ -166,7 +170,7 @@ fn fill(files: &Files, backup: Backup, seal_key_file: &Path) -> Result<Restored,
     Ok(restored)
 }
 
-fn open_ca(backup: &Backup, seal: Option<&SealKey>, path: &Path) -> Result<ClusterCa, RestoreError> {
+fn open_ca(backup: &RegistryBackup, seal: Option<&SealKey>, path: &Path) -> Result<ClusterCa, RestoreError> {
     let wrong = |cause: String| RestoreError::WrongKey {
         path: path.to_owned(),
         cluster: backup.cluster.clone(),

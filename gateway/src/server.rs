@@ -5,10 +5,10 @@
 //! `causeway-link/1` gateways of a linked trust domain, and no forwarders, or a link token; `causeway-ctl/1` workloads of this
 //! trust domain, or a join token.
 
-use crate::hub::{Hub, MAX_SESSIONS, MAX_STRANGERS};
-use crate::peers::Peers;
-use crate::trusted::distrusted;
-use crate::{control, links};
+use crate::cluster_peers::ClusterPeers;
+use crate::revalidation::wait_until_untrusted;
+use crate::state::{GatewayState, MAX_ANONYMOUS, MAX_SESSIONS};
+use crate::{links, sessions};
 use causeway_model::{GatewayRole, NodeId, SpiffeId, SpiffeRole, TrustDomain};
 use causeway_transport::{
     Connection, Incoming, PeerError, alpn, close, close_reason, close_reason_text, peer_identity,
@@ -17,17 +17,17 @@ use causeway_wire::{CloseCode, alpn as protocols};
 use std::time::Duration;
 
 /// How long a handshake may take.
-const HANDSHAKE: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections in handshake before new ones must prove their address (RFC 9000 section 8.1.2).
-const UNPROVEN: usize = 256;
+const RETRY_THRESHOLD: usize = 256;
 /// What sidecars and strangers always leave to gateways of this cluster and of linked ones, and to handshakes.
-const MAX_OTHERS: usize = 10_000;
+const RESERVED_CONNECTIONS: usize = 10_000;
 /// The most connections, those in handshake included.
-const MAX_CONNECTIONS: usize = MAX_SESSIONS + MAX_STRANGERS + MAX_OTHERS;
+const MAX_CONNECTIONS: usize = MAX_SESSIONS + MAX_ANONYMOUS + RESERVED_CONNECTIONS;
 
 /// A protocol of the control plane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Protocol {
+pub(crate) enum ControlProtocol {
     Raft,
     Link,
     Control,
@@ -35,7 +35,7 @@ pub(crate) enum Protocol {
 
 /// Who speaks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Caller {
+pub(crate) enum ClientRole {
     /// A gateway of this cluster, and the role that its certificate gives it.
     Sibling(NodeId, GatewayRole),
     /// A gateway of another trust domain; no forwarder.
@@ -43,31 +43,33 @@ pub(crate) enum Caller {
     /// A workload of this cluster.
     Workload(SpiffeId),
     /// Nobody yet: it has no certificate and must show a token.
-    Stranger,
+    Anonymous,
 }
 
 /// Whether `identity` may speak `protocol` to a gateway of trust domain `own`.
 pub(crate) fn admit(
-    protocol: Protocol,
+    protocol: ControlProtocol,
     identity: Option<&SpiffeId>,
     own: &TrustDomain,
-) -> Result<Caller, (CloseCode, String)> {
-    let Some(id) = identity else { return Ok(Caller::Stranger) };
+) -> Result<ClientRole, (CloseCode, String)> {
+    let Some(id) = identity else { return Ok(ClientRole::Anonymous) };
     let ours = id.trust_domain() == own;
     match (protocol, id.role(), ours) {
-        (Protocol::Raft, SpiffeRole::Gateway(node), true) => Ok(Caller::Sibling(node, GatewayRole::Gateway)),
-        (Protocol::Raft, SpiffeRole::Forwarder(node), true) => {
-            Ok(Caller::Sibling(node, GatewayRole::Forwarder))
+        (ControlProtocol::Raft, SpiffeRole::Gateway(node), true) => {
+            Ok(ClientRole::Sibling(node, GatewayRole::Gateway))
         }
-        (Protocol::Link, SpiffeRole::Gateway(_), false) => Ok(Caller::Gateway(id.clone())),
-        (Protocol::Control, SpiffeRole::Workload { .. }, true) => Ok(Caller::Workload(id.clone())),
+        (ControlProtocol::Raft, SpiffeRole::Forwarder(node), true) => {
+            Ok(ClientRole::Sibling(node, GatewayRole::Forwarder))
+        }
+        (ControlProtocol::Link, SpiffeRole::Gateway(_), false) => Ok(ClientRole::Gateway(id.clone())),
+        (ControlProtocol::Control, SpiffeRole::Workload { .. }, true) => Ok(ClientRole::Workload(id.clone())),
         _ => {
             let allowed = match protocol {
-                Protocol::Raft => format!("a gateway or forwarder of {own}"),
-                Protocol::Link => {
+                ControlProtocol::Raft => format!("a gateway or forwarder of {own}"),
+                ControlProtocol::Link => {
                     format!("a gateway of another trust domain than {own}, and a forwarder holds no links")
                 }
-                Protocol::Control => format!("a workload of {own}"),
+                ControlProtocol::Control => format!("a workload of {own}"),
             };
             Err((CloseCode::WrongRole, format!("{id} may not speak this protocol here: it is for {allowed}")))
         }
@@ -75,11 +77,11 @@ pub(crate) fn admit(
 }
 
 /// Takes connections until the endpoint is closed.
-pub(crate) async fn run(hub: Hub, peers: Peers) {
-    let stop = hub.tasks.token();
+pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
+    let stop = state.tasks.token();
     loop {
         let incoming = tokio::select! {
-            incoming = hub.endpoint.accept() => incoming,
+            incoming = state.endpoint.accept() => incoming,
             () = stop.cancelled() => return,
         };
         let Some(incoming) = incoming else {
@@ -87,11 +89,11 @@ pub(crate) async fn run(hub: Hub, peers: Peers) {
             stop.cancelled().await;
             return;
         };
-        if hub.endpoint.open_connections() > MAX_CONNECTIONS {
+        if state.endpoint.open_connections() > MAX_CONNECTIONS {
             incoming.refuse();
             continue;
         }
-        if hub.endpoint.open_connections() > UNPROVEN
+        if state.endpoint.open_connections() > RETRY_THRESHOLD
             && !incoming.remote_address_validated()
             && incoming.may_retry()
         {
@@ -99,21 +101,21 @@ pub(crate) async fn run(hub: Hub, peers: Peers) {
             let _ = incoming.retry();
             continue;
         }
-        let (hub, peers) = (hub.clone(), peers.clone());
-        let tasks = hub.tasks.clone();
-        tasks.spawn("control connection", serve(hub, peers, incoming));
+        let (state, peers) = (state.clone(), peers.clone());
+        let tasks = state.tasks.clone();
+        tasks.spawn("control connection", serve(state, peers, incoming));
     }
 }
 
-async fn serve(hub: Hub, peers: Peers, incoming: Incoming) {
+async fn serve(state: GatewayState, peers: ClusterPeers, incoming: Incoming) {
     let remote = incoming.remote_address();
-    let connection = match tokio::time::timeout(HANDSHAKE, incoming).await {
+    let connection = match tokio::time::timeout(HANDSHAKE_TIMEOUT, incoming).await {
         Ok(Ok(connection)) => connection,
         Ok(Err(error)) => {
             let cause = close_reason_text(&error);
             // a gateway calls several addresses and gives up all but one; and one that starts does not know
             // everybody yet
-            if close_reason(&error) == "closed-by-peer" || !hub.not_ready().is_empty() {
+            if close_reason(&error) == "closed-by-peer" || !state.readiness_blockers().is_empty() {
                 tracing::debug!(%remote, cause, "a handshake failed");
             } else {
                 tracing::info!(%remote, cause, "a handshake failed");
@@ -125,17 +127,21 @@ async fn serve(hub: Hub, peers: Peers, incoming: Incoming) {
             return;
         }
     };
-    if let Err((code, message)) = dispatch(&hub, &peers, &connection).await {
+    if let Err((code, message)) = dispatch(&state, &peers, &connection).await {
         tracing::warn!(%remote, reason = code.reason(), "connection refused: {message}");
         close(&connection, code, &message);
     }
 }
 
-async fn dispatch(hub: &Hub, peers: &Peers, connection: &Connection) -> Result<(), (CloseCode, String)> {
+async fn dispatch(
+    state: &GatewayState,
+    peers: &ClusterPeers,
+    connection: &Connection,
+) -> Result<(), (CloseCode, String)> {
     let protocol = match alpn(connection).as_deref() {
-        Some(name) if name == protocols::RAFT => Protocol::Raft,
-        Some(name) if name == protocols::LINK => Protocol::Link,
-        Some(name) if name == protocols::CTL => Protocol::Control,
+        Some(name) if name == protocols::RAFT => ControlProtocol::Raft,
+        Some(name) if name == protocols::LINK => ControlProtocol::Link,
+        Some(name) if name == protocols::CTL => ControlProtocol::Control,
         other => {
             let name = other.map(String::from_utf8_lossy).unwrap_or_default().into_owned();
             return Err((CloseCode::ProtocolViolation, format!("no protocol {name:?} is served here")));
@@ -146,38 +152,40 @@ async fn dispatch(hub: &Hub, peers: &Peers, connection: &Connection) -> Result<(
         Err(PeerError::NoCertificate) => None,
         Err(error) => return Err((CloseCode::WrongIdentity, error.to_string())),
     };
-    let caller = admit(protocol, identity.as_ref(), &hub.node.cluster().trust_domain)?;
+    let client = admit(protocol, identity.as_ref(), &state.node.cluster().trust_domain)?;
     // all three protocols take strangers, and nobody is known to be more than that yet
-    let _stranger = match caller {
-        Caller::Stranger => {
-            Some(hub.open_stranger().map_err(|full| (CloseCode::Overloaded, full.to_string()))?)
+    let _anonymous = match client {
+        ClientRole::Anonymous => {
+            Some(state.open_anonymous().map_err(|limit| (CloseCode::Overloaded, limit.to_string()))?)
         }
         _ => None,
     };
     let serving = async {
-        match (protocol, caller) {
-            (Protocol::Link, Caller::Gateway(id)) => {
-                links::serve(hub.clone(), connection.clone(), Some(id)).await
+        match (protocol, client) {
+            (ControlProtocol::Link, ClientRole::Gateway(id)) => {
+                links::serve(state.clone(), connection.clone(), Some(id)).await
             }
-            (Protocol::Link, _) => links::serve(hub.clone(), connection.clone(), None).await,
-            (Protocol::Raft, Caller::Sibling(node, role)) => peers.serve(hub, connection, node, role).await,
-            (Protocol::Raft, _) => peers.serve_stranger(hub, connection).await,
-            (Protocol::Control, Caller::Workload(id)) => {
-                control::serve(hub.clone(), connection.clone(), Some(id)).await
+            (ControlProtocol::Link, _) => links::serve(state.clone(), connection.clone(), None).await,
+            (ControlProtocol::Raft, ClientRole::Sibling(node, role)) => {
+                peers.serve(state, connection, node, role).await
             }
-            (Protocol::Control, _) => control::serve(hub.clone(), connection.clone(), None).await,
+            (ControlProtocol::Raft, _) => peers.serve_join(state, connection).await,
+            (ControlProtocol::Control, ClientRole::Workload(id)) => {
+                sessions::serve(state.clone(), connection.clone(), Some(id)).await
+            }
+            (ControlProtocol::Control, _) => sessions::serve(state.clone(), connection.clone(), None).await,
         }
     };
     tokio::select! {
         () = serving => Ok(()),
-        refused = distrusted(hub.node.bundles(), connection, protocol == Protocol::Link) => Err(refused),
+        refused = wait_until_untrusted(state.node.bundles(), connection, protocol == ControlProtocol::Link) => Err(refused),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hub::fixture::{Fixture, SOON};
+    use crate::state::fixture::{Fixture, SOON};
 
     #[test]
     fn every_role_on_every_protocol() {
@@ -197,9 +205,9 @@ mod tests {
             other,
         ];
         let allowed = [
-            (Protocol::Raft, [true, true, false, false, false, false, false]),
-            (Protocol::Link, [false, false, true, false, false, false, false]),
-            (Protocol::Control, [false, false, false, false, true, false, false]),
+            (ControlProtocol::Raft, [true, true, false, false, false, false, false]),
+            (ControlProtocol::Link, [false, false, true, false, false, false, false]),
+            (ControlProtocol::Control, [false, false, false, false, true, false, false]),
         ];
         for (protocol, row) in allowed {
             for (id, expected) in ids.iter().zip(row) {
@@ -211,7 +219,7 @@ mod tests {
                     assert!(message.contains(&id.to_string()), "{message}");
                 }
             }
-            assert_eq!(admit(protocol, None, &own), Ok(Caller::Stranger));
+            assert_eq!(admit(protocol, None, &own), Ok(ClientRole::Anonymous));
         }
     }
 
@@ -220,29 +228,32 @@ mod tests {
         let own: TrustDomain = "iad.mesh".parse().unwrap();
         for role in [GatewayRole::Gateway, GatewayRole::Forwarder] {
             let id = SpiffeId::node(&own, role, NodeId(7));
-            assert_eq!(admit(Protocol::Raft, Some(&id), &own), Ok(Caller::Sibling(NodeId(7), role)));
+            assert_eq!(
+                admit(ControlProtocol::Raft, Some(&id), &own),
+                Ok(ClientRole::Sibling(NodeId(7), role))
+            );
         }
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn strangers_of_every_protocol_are_counted_and_keep_no_sidecar_away() {
         let gateway = Fixture::start().await;
-        let hub = &gateway.hub;
+        let state = &gateway.state;
         let mut held = Vec::new();
         for (protocol, count) in [(protocols::CTL, 1), (protocols::RAFT, 2), (protocols::LINK, 3)] {
             held.push(gateway.dial(protocol, None).await);
             gateway.shows(&format!("causeway_stranger_connections {count}")).await;
         }
         gateway.shows("causeway_control_connections 0").await;
-        let rest: Vec<_> = (3..MAX_STRANGERS).map(|_| hub.open_stranger().unwrap()).collect();
+        let rest: Vec<_> = (3..MAX_ANONYMOUS).map(|_| state.open_anonymous().unwrap()).collect();
         for protocol in [protocols::CTL, protocols::RAFT, protocols::LINK] {
             let client = gateway.dial(protocol, None).await;
             let closed = tokio::time::timeout(SOON, client.connection.closed()).await.unwrap();
             let text = close_reason_text(&closed);
             assert!(text.contains("overloaded") && text.contains("without a certificate"), "{text}");
         }
-        let id = format!("spiffe://{}/ns/shop/sa/web", hub.node.cluster().trust_domain);
-        let _sidecar = gateway.connect(protocols::CTL, &hub.ca().unwrap(), &id.parse().unwrap()).await;
+        let id = format!("spiffe://{}/ns/shop/sa/web", state.node.cluster().trust_domain);
+        let _sidecar = gateway.connect(protocols::CTL, &state.ca().unwrap(), &id.parse().unwrap()).await;
         gateway.shows("causeway_control_connections 1").await;
         drop((rest, held));
         gateway.shows("causeway_stranger_connections 0").await;

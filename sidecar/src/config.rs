@@ -12,11 +12,11 @@ mod options;
 mod spec;
 
 pub use balance::BalanceConfig;
-pub(crate) use capture::Families;
-pub use capture::{CaptureFlags, CaptureSpec, Zone};
-pub use health::{CheckKind, HealthCheck, HealthSpec, StartHealth, StatusRange};
+pub(crate) use capture::IpFamilies;
+pub use capture::{CaptureFlags, CaptureSpec, DnsZoneName};
+pub use health::{HealthCheck, HealthCheckKind, HealthSpec, StartHealth, StatusRange};
 pub use join::JoinWith;
-pub use limits::Limits;
+pub use limits::SidecarLimits;
 pub use options::SidecarOptions;
 pub use spec::{ListenSpec, ServeSpec};
 
@@ -24,7 +24,7 @@ use causeway_model::{Locality, PortSet, ServiceName};
 use causeway_runtime::config::{ConfigDuration, ConfigErrors, Secret};
 use causeway_runtime::logs::LogFormat;
 use causeway_transport::TransportSettings;
-use causeway_wire::token::ClusterPin;
+use causeway_wire::join_token::ClusterPin;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -86,7 +86,7 @@ pub struct SidecarConfig {
     /// How endpoints are chosen.
     pub balance: BalanceConfig,
     /// Bounds.
-    pub limits: Limits,
+    pub limits: SidecarLimits,
     /// The settings of QUIC.
     pub transport: TransportSettings,
     /// The log filter; `None` leaves it to the environment.
@@ -97,7 +97,7 @@ pub struct SidecarConfig {
 
 /// Where deliveries come from over IPv4, unless configured: not 127.0.0.1, so that an application's trust of localhost
 /// does not extend to the mesh.
-const DELIVERY_V4: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 6);
+const DEFAULT_DELIVERY_SOURCE_V4: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 6);
 
 impl SidecarConfig {
     /// The configuration of `file`, over which `flags` win.
@@ -134,11 +134,11 @@ impl SidecarConfig {
     /// Where a delivery to `upstream` comes from; `None` leaves the choice to the system.
     ///
     /// Only what goes to a loopback address could be taken for local traffic; a source of 127.0.0.0/8 reaches nothing else.
-    pub fn delivery_to(&self, upstream: SocketAddr) -> Option<IpAddr> {
+    pub fn delivery_source_for(&self, upstream: SocketAddr) -> Option<IpAddr> {
         let of_family = if self.delivery_source.is_ipv4() == upstream.is_ipv4() {
             self.delivery_source
         } else if upstream.is_ipv4() {
-            DELIVERY_V4.into()
+            DEFAULT_DELIVERY_SOURCE_V4.into()
         } else {
             Ipv6Addr::LOCALHOST.into()
         };

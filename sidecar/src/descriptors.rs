@@ -9,7 +9,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// What both directions share.
 #[derive(Clone, Debug)]
-pub(crate) struct Descriptors {
+pub(crate) struct DescriptorBudget {
     free: Arc<Semaphore>,
     limit: u64,
 }
@@ -19,18 +19,18 @@ pub(crate) struct Descriptors {
 #[error(
     "connections have taken all but the reserve of the {limit} descriptors that this process may open: raise its limit (LimitNOFILE, ulimit -n)"
 )]
-pub(crate) struct Exhausted {
+pub(crate) struct DescriptorLimitError {
     limit: u64,
 }
 
-impl Exhausted {
+impl DescriptorLimitError {
     /// The stable word for logs and metrics.
     pub(crate) const REASON: &str = "no-descriptors";
 }
 
-impl Descriptors {
+impl DescriptorBudget {
     /// Those of this process, but for `reserved`; what is needed for a single connection is never reserved.
-    pub(crate) fn of_process(reserved: u32) -> Self {
+    pub(crate) fn for_process(reserved: u32) -> Self {
         Self::new(limits::nofile(), reserved)
     }
 
@@ -44,16 +44,18 @@ impl Descriptors {
     ///
     /// # Errors
     /// None is left.
-    pub(crate) fn take(&self) -> Result<OwnedSemaphorePermit, Exhausted> {
-        self.take_many(1)
+    pub(crate) fn try_acquire(&self) -> Result<OwnedSemaphorePermit, DescriptorLimitError> {
+        self.try_acquire_many(1)
     }
 
     /// `count` descriptors at once, for as long as the permit lives.
     ///
     /// # Errors
     /// There are fewer left.
-    pub(crate) fn take_many(&self, count: u32) -> Result<OwnedSemaphorePermit, Exhausted> {
-        Arc::clone(&self.free).try_acquire_many_owned(count).map_err(|_| Exhausted { limit: self.limit })
+    pub(crate) fn try_acquire_many(&self, count: u32) -> Result<OwnedSemaphorePermit, DescriptorLimitError> {
+        Arc::clone(&self.free)
+            .try_acquire_many_owned(count)
+            .map_err(|_| DescriptorLimitError { limit: self.limit })
     }
 
     /// All that are left.
@@ -76,14 +78,14 @@ mod tests {
 
     #[test]
     fn the_reserve_is_left_alone_and_what_ends_is_free_again() {
-        let descriptors = Descriptors::new(10, 8);
-        let (first, _second) = (descriptors.take().unwrap(), descriptors.take().unwrap());
-        let error = descriptors.take().unwrap_err().to_string();
+        let descriptors = DescriptorBudget::new(10, 8);
+        let (first, _second) = (descriptors.try_acquire().unwrap(), descriptors.try_acquire().unwrap());
+        let error = descriptors.try_acquire().unwrap_err().to_string();
         assert!(error.contains("the 10 descriptors") && error.contains("LimitNOFILE"), "{error}");
         drop(first);
         assert_eq!(descriptors.left(), 1);
-        assert!(descriptors.take_many(2).is_err() && descriptors.take_many(1).is_ok());
-        assert_eq!(Descriptors::new(u64::MAX, 1).left(), Semaphore::MAX_PERMITS);
-        assert_eq!(Descriptors::new(3, 100).left(), 1);
+        assert!(descriptors.try_acquire_many(2).is_err() && descriptors.try_acquire_many(1).is_ok());
+        assert_eq!(DescriptorBudget::new(u64::MAX, 1).left(), Semaphore::MAX_PERMITS);
+        assert_eq!(DescriptorBudget::new(3, 100).left(), 1);
     }
 }

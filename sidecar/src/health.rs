@@ -9,52 +9,52 @@ mod check;
 mod metrics;
 mod report;
 mod schedule;
-mod verdict;
+mod state;
 
 pub(crate) use metrics::HealthMetrics;
-pub(crate) use report::Tell;
+pub(crate) use report::HealthCallback;
 
-use crate::config::{CheckKind, HealthCheck, ServeSpec, SidecarConfig};
+use crate::config::{HealthCheck, HealthCheckKind, ServeSpec, SidecarConfig};
 use crate::host_ports;
-use crate::inbound::Delivery;
+use crate::inbound::AppConnector;
 use causeway_model::{Health, Protocol, ServiceName};
 use causeway_runtime::{Readiness, ReadyGuard, Tasks};
-use check::{How, Outcome};
+use check::{HealthCheckMethod, HealthCheckOutcome};
 use futures_util::future::join_all;
-use report::{Port, Report};
-use schedule::Schedule;
+use report::{HealthReporter, PortHealth};
+use schedule::HealthCheckSchedule;
+use state::{HealthCheckResult, PortHealthState};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use verdict::{Sign, Verdict};
 
 /// The shortest time between two checks of a port, whoever asks for them.
-const GAP: Duration = Duration::from_millis(100);
+const MIN_CHECK_GAP: Duration = Duration::from_millis(100);
 /// How long a connection may take that shows whether the application listens again.
 const PASSIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A port that is checked.
-struct Checked {
+struct CheckedPort {
     service: ServiceName,
     port: u16,
-    how: How,
+    method: HealthCheckMethod,
     timeout: Duration,
-    schedule: Schedule,
-    verdict: Verdict,
+    schedule: HealthCheckSchedule,
+    state: PortHealthState,
     /// A delivery was refused.
     refused: Arc<Notify>,
 }
 
-impl Checked {
-    fn port(&self) -> Port {
-        Port {
+impl CheckedPort {
+    fn port(&self) -> PortHealth {
+        PortHealth {
             service: self.service.clone(),
-            healthy: self.verdict.is_healthy(),
+            healthy: self.state.is_healthy(),
             required: self.schedule.is_active(),
-            look: Arc::clone(&self.refused),
+            check_now: Arc::clone(&self.refused),
         }
     }
 }
@@ -62,11 +62,11 @@ impl Checked {
 /// Served ports without a configured check where nobody listens as the sidecar starts. Those of services with UDP ports are not among them:
 /// whether somebody listens there cannot be seen.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Refusing(BTreeSet<(ServiceName, u16)>);
+pub(crate) struct RefusingPorts(BTreeSet<(ServiceName, u16)>);
 
-impl Refusing {
+impl RefusingPorts {
     /// Tries them all once; none if refusals are not to be followed.
-    pub(crate) async fn find(config: &SidecarConfig, delivery: &Delivery) -> Self {
+    pub(crate) async fn find(config: &SidecarConfig, delivery: &AppConnector) -> Self {
         let has_udp = |service: &ServiceName| {
             config.serve.iter().any(|serve| serve.service == *service && serve.port.protocol == Protocol::Udp)
         };
@@ -76,8 +76,9 @@ impl Refusing {
             .filter(|serve| config.passive_health && is_unchecked(config, serve) && !has_udp(&serve.service));
         let tried = unchecked.map(async |serve| {
             let port = (&serve.service, serve.port.port);
-            let outcome = check::check(delivery, port, &How::Look, PASSIVE_TIMEOUT).await;
-            (outcome.sign() == Sign::Refused).then(|| (serve.service.clone(), serve.port.port))
+            let outcome =
+                check::check(delivery, port, &HealthCheckMethod::SocketTable, PASSIVE_TIMEOUT).await;
+            (outcome.result() == HealthCheckResult::Refused).then(|| (serve.service.clone(), serve.port.port))
         });
         Self(join_all(tried).await.into_iter().flatten().collect())
     }
@@ -93,11 +94,16 @@ fn is_unchecked(config: &SidecarConfig, serve: &ServeSpec) -> bool {
 }
 
 /// What `service` counts as until its first checks are done.
-pub(crate) fn initial(config: &SidecarConfig, refusing: &Refusing, service: &ServiceName) -> Health {
-    let delivery = Delivery::new(config);
-    let ports: Vec<Port> = checked(config, &delivery, refusing).iter().map(Checked::port).collect();
+pub(crate) fn initial_health(
+    config: &SidecarConfig,
+    refusing: &RefusingPorts,
+    service: &ServiceName,
+) -> Health {
+    let delivery = AppConnector::new(config);
+    let ports: Vec<PortHealth> =
+        checked_ports(config, &delivery, refusing).iter().map(CheckedPort::port).collect();
     match ports.iter().any(|port| port.service == *service) {
-        true => report::health(&ports, service),
+        true => report::service_health(&ports, service),
         // nobody looks
         false => Health::Healthy,
     }
@@ -107,60 +113,69 @@ pub(crate) fn initial(config: &SidecarConfig, refusing: &Refusing, service: &Ser
 /// service changes, `readiness` waits for the first result of each check that is configured.
 pub(crate) fn start(
     config: &SidecarConfig,
-    (delivery, refusing): (&Delivery, &Refusing),
-    tell: Tell,
+    (delivery, refusing): (&AppConnector, &RefusingPorts),
+    on_change: HealthCallback,
     metrics: &HealthMetrics,
     (tasks, readiness): (&Tasks, &Readiness),
 ) {
-    let all = checked(config, delivery, refusing);
-    let report = Arc::new(Report::new(all.iter().map(Checked::port), tell, metrics.clone()));
-    for (at, checked) in all.into_iter().enumerate() {
-        let name = format!("health {}:{}", checked.service, checked.port);
-        let first = checked
+    let all = checked_ports(config, delivery, refusing);
+    let report = Arc::new(HealthReporter::new(all.iter().map(CheckedPort::port), on_change, metrics.clone()));
+    for (index, target) in all.into_iter().enumerate() {
+        let name = format!("health {}:{}", target.service, target.port);
+        let first = target
             .schedule
             .is_active()
-            .then(|| readiness.block(format!("first health check of {}:{}", checked.service, checked.port)));
-        let task = Task { at, checked, delivery: delivery.clone(), report: Arc::clone(&report) };
+            .then(|| readiness.block(format!("first health check of {}:{}", target.service, target.port)));
+        let task = HealthCheckTask { index, target, delivery: delivery.clone(), report: Arc::clone(&report) };
         tasks.spawn(name, task.run(first, tasks.token()));
     }
 }
 
 /// Every port that is checked, once for each check, and once for all others if refusals are to be followed.
-fn checked(config: &SidecarConfig, delivery: &Delivery, refusing: &Refusing) -> Vec<Checked> {
+fn checked_ports(
+    config: &SidecarConfig,
+    delivery: &AppConnector,
+    refusing: &RefusingPorts,
+) -> Vec<CheckedPort> {
     let mut all = Vec::new();
     for serve in config.serve.iter().filter(|serve| serve.port.protocol != Protocol::Udp) {
-        let Some(refused) = delivery.refusals(&serve.service, serve.port.port) else { continue };
-        let of = |how, timeout, schedule, verdict| Checked {
+        let Some(refused) = delivery.refusal_notify(&serve.service, serve.port.port) else { continue };
+        let of = |how, timeout, schedule, state| CheckedPort {
             service: serve.service.clone(),
             port: serve.port.port,
-            how,
+            method: how,
             timeout,
             schedule,
-            verdict,
+            state,
             refused: Arc::clone(&refused),
         };
         if config.passive_health && is_unchecked(config, serve) {
-            let verdict = Verdict::passive(!refusing.contains(serve));
+            let state = PortHealthState::passive(!refusing.contains(serve));
             let addr = delivery.addr(&serve.service, serve.port.port);
-            let schedule = if addr.is_some_and(host_ports::can_tell) {
-                Schedule::looking()
+            let schedule = if addr.is_some_and(host_ports::is_observable) {
+                HealthCheckSchedule::socket_table()
             } else {
-                Schedule::passive()
+                HealthCheckSchedule::passive()
             };
-            all.push(of(How::Look, PASSIVE_TIMEOUT, schedule, verdict));
+            all.push(of(HealthCheckMethod::SocketTable, PASSIVE_TIMEOUT, schedule, state));
         }
         let checks = config.health.iter().filter(|check| check.covers(serve));
         all.extend(checks.map(|check| {
-            of(how(check, serve), *check.timeout, Schedule::every(*check.interval), Verdict::new(check))
+            of(
+                method(check, serve),
+                *check.timeout,
+                HealthCheckSchedule::interval(*check.interval),
+                PortHealthState::new(check),
+            )
         }));
     }
     all
 }
 
-fn how(check: &HealthCheck, serve: &ServeSpec) -> How {
+fn method(check: &HealthCheck, serve: &ServeSpec) -> HealthCheckMethod {
     match check.kind {
-        CheckKind::Tcp => How::Tcp,
-        CheckKind::Http => How::Http {
+        HealthCheckKind::Tcp => HealthCheckMethod::Tcp,
+        HealthCheckKind::Http => HealthCheckMethod::Http {
             path: check.path.clone().unwrap_or_else(|| "/".to_owned()),
             host: check.host.clone().unwrap_or_else(|| serve.service.to_string()),
             expect: check.expect,
@@ -169,85 +184,85 @@ fn how(check: &HealthCheck, serve: &ServeSpec) -> How {
 }
 
 /// The task of one check.
-struct Task {
+struct HealthCheckTask {
     /// Its place among all.
-    at: usize,
-    checked: Checked,
-    delivery: Delivery,
-    report: Arc<Report>,
+    index: usize,
+    target: CheckedPort,
+    delivery: AppConnector,
+    report: Arc<HealthReporter>,
 }
 
-impl Task {
+impl HealthCheckTask {
     async fn run(mut self, mut first: Option<ReadyGuard>, end: CancellationToken) {
-        let mut wait = match self.checked.schedule.is_active() || !self.checked.verdict.is_healthy() {
+        let mut wait = match self.target.schedule.is_active() || !self.target.state.is_healthy() {
             true => Some(Duration::ZERO),
-            false => self.checked.schedule.after(Sign::Passed, true, rand::random()),
+            false => self.target.schedule.next_delay(HealthCheckResult::Passed, true, rand::random()),
         };
-        if !self.checked.verdict.is_healthy() && self.checked.how == How::Look {
-            let Checked { service, port, .. } = &self.checked;
+        if !self.target.state.is_healthy() && self.target.method == HealthCheckMethod::SocketTable {
+            let CheckedPort { service, port, .. } = &self.target;
             let addr = self.delivery.addr(service, *port).map(|addr| addr.to_string()).unwrap_or_default();
             tracing::info!(%service, port, addr, "the application does not listen yet: its service counts as unhealthy until it does");
         }
         loop {
             tokio::select! {
                 () = end.cancelled() => return,
-                () = pause(wait) => {}
-                () = self.checked.refused.notified() => {
+                () = sleep_or_pending(wait) => {}
+                () = self.target.refused.notified() => {
                     // somebody may listen there, and something else refuse what comes
-                    if self.checked.how == How::Look {
-                        self.checked.how = How::Tcp;
-                        self.checked.schedule.set_looks(false);
+                    if self.target.method == HealthCheckMethod::SocketTable {
+                        self.target.method = HealthCheckMethod::Tcp;
+                        self.target.schedule.use_socket_table(false);
                     }
                 }
             }
-            let sign = tokio::select! {
+            let result = tokio::select! {
                 () = end.cancelled() => return,
-                sign = self.check() => sign,
+                result = self.check() => result,
             };
             drop(first.take());
-            let healthy = self.checked.verdict.is_healthy();
-            wait = self.checked.schedule.after(sign, healthy, rand::random());
+            let healthy = self.target.state.is_healthy();
+            wait = self.target.schedule.next_delay(result, healthy, rand::random());
             tokio::select! {
                 () = end.cancelled() => return,
-                () = sleep(GAP) => wait = wait.map(|wait| wait.saturating_sub(GAP)),
+                () = sleep(MIN_CHECK_GAP) => wait = wait.map(|wait| wait.saturating_sub(MIN_CHECK_GAP)),
             }
         }
     }
 
     /// One check, with all that follows from it.
-    async fn check(&mut self) -> Sign {
+    async fn check(&mut self) -> HealthCheckResult {
         let began = Instant::now();
-        let Checked { service, port, how, timeout, .. } = &self.checked;
-        let outcome = check::check(&self.delivery, (service, *port), how, *timeout).await;
-        let sign = outcome.sign();
-        self.report.checked(service, sign, began.elapsed());
-        if self.checked.verdict.take(sign) {
-            self.tell(&outcome);
-            if self.checked.verdict.is_healthy()
-                && self.checked.how == How::Tcp
-                && !self.checked.schedule.is_active()
+        let CheckedPort { service, port, method, timeout, .. } = &self.target;
+        let outcome = check::check(&self.delivery, (service, *port), method, *timeout).await;
+        let result = outcome.result();
+        self.report.record_check(service, result, began.elapsed());
+        if self.target.state.record(result) {
+            self.report_change(&outcome);
+            if self.target.state.is_healthy()
+                && self.target.method == HealthCheckMethod::Tcp
+                && !self.target.schedule.is_active()
             {
                 // a connection has shown that nothing is in between
-                self.checked.how = How::Look;
-                self.checked.schedule.set_looks(true);
+                self.target.method = HealthCheckMethod::SocketTable;
+                self.target.schedule.use_socket_table(true);
             }
         }
-        sign
+        result
     }
 
-    fn tell(&self, outcome: &Outcome) {
-        let Checked { service, port, verdict, .. } = &self.checked;
-        if verdict.is_healthy() {
+    fn report_change(&self, outcome: &HealthCheckOutcome) {
+        let CheckedPort { service, port, state, .. } = &self.target;
+        if state.is_healthy() {
             tracing::info!(%service, port, "the application is healthy");
         } else {
             tracing::warn!(%service, port, cause = %outcome, "the application is unhealthy");
         }
-        self.report.set(self.at, verdict.is_healthy());
+        self.report.set(self.index, state.is_healthy());
     }
 }
 
 /// Waits so long; without a time for ever.
-async fn pause(wait: Option<Duration>) {
+async fn sleep_or_pending(wait: Option<Duration>) {
     match wait {
         Some(wait) => sleep(wait).await,
         None => std::future::pending().await,

@@ -6,58 +6,59 @@ use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 /// The sockets of TCP in both families. Those that listen come first in each.
-const TCP: [&str; 2] = ["/proc/thread-self/net/tcp", "/proc/thread-self/net/tcp6"];
+const TCP_TABLES: [&str; 2] = ["/proc/thread-self/net/tcp", "/proc/thread-self/net/tcp6"];
 /// Those of UDP.
-const UDP: [&str; 2] = ["/proc/thread-self/net/udp", "/proc/thread-self/net/udp6"];
+const UDP_TABLES: [&str; 2] = ["/proc/thread-self/net/udp", "/proc/thread-self/net/udp6"];
 /// The state of a TCP socket that listens.
-const LISTENS: &str = "0A";
+const STATE_LISTEN: &str = "0A";
 /// The state of a UDP socket that takes from anybody.
-const UNCONNECTED: &str = "07";
+const STATE_UNCONNECTED: &str = "07";
 
 /// Whether `addr` is of this host, which tells who listens on it.
-pub(crate) fn can_tell(addr: SocketAddr) -> bool {
+pub(crate) fn is_observable(addr: SocketAddr) -> bool {
     // only an address of this host can be bound
-    UdpSocket::bind((addr.ip(), 0)).is_ok() && File::open(TCP[0]).is_ok()
+    UdpSocket::bind((addr.ip(), 0)).is_ok() && File::open(TCP_TABLES[0]).is_ok()
 }
 
 /// Whether a socket of this host listens at `addr`, for datagrams if `udp`. `false` also where that cannot be told.
-pub(crate) fn listens(addr: SocketAddr, udp: bool) -> bool {
-    can_tell(addr) && has(udp, |socket| takes(socket, addr))
+pub(crate) fn is_listening(addr: SocketAddr, udp: bool) -> bool {
+    is_observable(addr) && any_listener(udp, |socket| accepts(socket, addr))
 }
 
 /// Whether a socket has `port` of all addresses of one family.
-pub(crate) fn has_all(port: u16, udp: bool, ipv4: bool) -> bool {
-    has(udp, |socket| socket.port() == port && is_all(socket, ipv4))
+pub(crate) fn has_wildcard_listener(port: u16, udp: bool, ipv4: bool) -> bool {
+    any_listener(udp, |socket| socket.port() == port && is_wildcard(socket, ipv4))
 }
 
-fn has(udp: bool, wanted: impl Fn(SocketAddr) -> bool) -> bool {
-    let tables = if udp { UDP } else { TCP };
+fn any_listener(udp: bool, wanted: impl Fn(SocketAddr) -> bool) -> bool {
+    let tables = if udp { UDP_TABLES } else { TCP_TABLES };
     tables.iter().any(|table| {
-        File::open(table).is_ok_and(|file| bound(BufReader::new(file), udp).into_iter().any(&wanted))
+        File::open(table)
+            .is_ok_and(|file| listening_addrs(BufReader::new(file), udp).into_iter().any(&wanted))
     })
 }
 
 /// Where sockets of `table` listen.
-fn bound(table: impl BufRead, udp: bool) -> Vec<SocketAddr> {
+fn listening_addrs(table: impl BufRead, udp: bool) -> Vec<SocketAddr> {
     let lines = table.lines().map_while(Result::ok).skip(1);
     let sockets = lines.map_while(|line| {
         let mut columns = line.split_ascii_whitespace().skip(1);
         let (local, state) = (columns.next()?, columns.nth(1)?);
         match udp {
-            true => Some((state == UNCONNECTED).then(|| parsed(local)).flatten()),
-            false => (state == LISTENS).then(|| parsed(local)),
+            true => Some((state == STATE_UNCONNECTED).then(|| parse_addr(local)).flatten()),
+            false => (state == STATE_LISTEN).then(|| parse_addr(local)),
         }
     });
     sockets.flatten().collect()
 }
 
 /// Whether a socket that listens at `socket` takes what is sent to `addr`.
-fn takes(socket: SocketAddr, addr: SocketAddr) -> bool {
+fn accepts(socket: SocketAddr, addr: SocketAddr) -> bool {
     let same = socket.ip().to_canonical() == addr.ip().to_canonical();
-    socket.port() == addr.port() && (same || is_all(socket, addr.is_ipv4()))
+    socket.port() == addr.port() && (same || is_wildcard(socket, addr.is_ipv4()))
 }
 
-fn is_all(socket: SocketAddr, ipv4: bool) -> bool {
+fn is_wildcard(socket: SocketAddr, ipv4: bool) -> bool {
     match socket.ip() {
         // it may take IPv4, too, which is not told
         IpAddr::V6(ip) => ip.is_unspecified(),
@@ -66,7 +67,7 @@ fn is_all(socket: SocketAddr, ipv4: bool) -> bool {
 }
 
 /// An address as these tables have it: words of 32 bits in the order of this machine, and the port.
-fn parsed(text: &str) -> Option<SocketAddr> {
+fn parse_addr(text: &str) -> Option<SocketAddr> {
     let (ip, port) = text.split_once(':')?;
     let word = |at: usize| u32::from_str_radix(ip.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
     let ip: IpAddr = match ip.len() {
@@ -92,13 +93,20 @@ mod tests {
             let port = listener.local_addr().unwrap().port();
             let ip: IpAddr =
                 if own.starts_with("[::1") { Ipv6Addr::LOCALHOST.into() } else { Ipv4Addr::LOCALHOST.into() };
-            assert!(listens((ip, port).into(), false), "{own}");
-            assert!(!listens((Ipv4Addr::new(192, 0, 2, 1), port).into(), false), "no address of this host");
-            assert_eq!(has_all(port, false, true), ["0.0.0.0:0", "[::]:0"].contains(&own), "{own}");
+            assert!(is_listening((ip, port).into(), false), "{own}");
+            assert!(
+                !is_listening((Ipv4Addr::new(192, 0, 2, 1), port).into(), false),
+                "no address of this host"
+            );
+            assert_eq!(
+                has_wildcard_listener(port, false, true),
+                ["0.0.0.0:0", "[::]:0"].contains(&own),
+                "{own}"
+            );
             listener.set_nonblocking(true).unwrap();
             assert!(listener.accept().is_err(), "{own}: somebody connected");
             drop(listener);
-            assert!(!listens((ip, port).into(), false), "{own}");
+            assert!(!is_listening((ip, port).into(), false), "{own}");
         }
     }
 
@@ -107,9 +115,9 @@ mod tests {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
         let port = socket.local_addr().unwrap().port();
         let addr = SocketAddr::from(([127, 0, 0, 62], port));
-        assert!(listens(addr, true) && has_all(port, true, true));
-        assert!(!has_all(port, true, false), "IPv6 is free");
+        assert!(is_listening(addr, true) && has_wildcard_listener(port, true, true));
+        assert!(!has_wildcard_listener(port, true, false), "IPv6 is free");
         socket.connect("127.0.0.1:9").unwrap();
-        assert!(!listens(addr, true) && !has_all(port, true, true));
+        assert!(!is_listening(addr, true) && !has_wildcard_listener(port, true, true));
     }
 }

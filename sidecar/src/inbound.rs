@@ -3,25 +3,28 @@
 //! Owns whom to let in, the decision on each stream (by `causeway-policy`, again whenever exports change), and the delivery
 //! to the application. A peer is told a code; the operator's log says why.
 
-mod callers;
-mod deliver;
-mod source;
+mod identity_limit;
+mod source_port;
 mod stream;
+mod upstream;
 
-pub(crate) use callers::Callers;
-pub(crate) use deliver::Delivery;
-pub(crate) use stream::{HEADER, Refused, dial, permitted, revoked, say, serve as serve_stream, withdrawn};
+pub(crate) use identity_limit::IdentityCounts;
+pub(crate) use stream::{
+    HEADER_TIMEOUT, StreamRefusal, authorize, dial, send_reply, serve as serve_stream, wait_policy_refusal,
+    wait_revoked,
+};
+pub(crate) use upstream::AppConnector;
 
-use crate::access::Direction;
-use crate::config::Limits;
-use crate::descriptors::Descriptors;
+use crate::access_log::TrafficDirection;
+use crate::config::SidecarLimits;
+use crate::descriptors::DescriptorBudget;
 use crate::hello;
-use crate::http::EndUsers;
-use crate::membership::Membership;
+use crate::http_proxy::EndUserVerifier;
+use crate::membership::MeshMembership;
 use crate::metrics::SidecarMetrics;
-use crate::peer::{Peer, Spare, vouched_until};
-use crate::routing::ClientLimits;
-use crate::trust::{Ending, Watched};
+use crate::peer::{PeerConnection, SpareWindows, valid_until};
+use crate::routing::ClientRateLimits;
+use crate::trust::{LocalClose, TrustGuard};
 use crate::udp::{FlowLimits, discard};
 use causeway_model::{SpiffeId, SpiffeRole};
 use causeway_policy::InboundPolicy;
@@ -37,40 +40,40 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 /// After so many new streams, those that were opened before get on: their answers are under way while the next ones are delivered.
-const AT_ONCE: usize = 8;
+const STREAMS_PER_YIELD: usize = 8;
 /// How long a handshake may take.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What all inbound connections share.
-pub(crate) struct Inbound {
-    pub(crate) membership: Arc<Membership>,
+pub(crate) struct InboundProxy {
+    pub(crate) membership: Arc<MeshMembership>,
     pub(crate) policy: watch::Receiver<Arc<InboundPolicy>>,
     /// Whom requests speak for.
-    pub(crate) end_users: EndUsers,
+    pub(crate) end_users: EndUserVerifier,
     /// How many requests each client may make.
-    pub(crate) clients: ClientLimits,
-    pub(crate) delivery: Delivery,
-    pub(crate) limits: Limits,
+    pub(crate) clients: ClientRateLimits,
+    pub(crate) delivery: AppConnector,
+    pub(crate) limits: SidecarLimits,
     /// What a peer may have once it has said its hello; its streams grow from there to the limit.
     pub(crate) transport: TransportSettings,
     /// For readers that stand still.
-    pub(crate) spare: Spare,
+    pub(crate) spare_windows: SpareWindows,
     pub(crate) metrics: SidecarMetrics,
     pub(crate) drain: Drain,
     pub(crate) tasks: Tasks,
     /// One permit for each peer that may be connected.
     pub(crate) peers: Arc<Semaphore>,
     /// How many connections each identity has.
-    pub(crate) callers: Callers,
+    pub(crate) identity_counts: IdentityCounts,
     /// What flows of UDP may take.
     pub(crate) flows: FlowLimits,
     /// One permit for each stream that may be open.
     pub(crate) streams: Arc<Semaphore>,
     /// What all connections take one of.
-    pub(crate) descriptors: Descriptors,
+    pub(crate) descriptors: DescriptorBudget,
 }
 
-impl Inbound {
+impl InboundProxy {
     /// Takes peers until the endpoint is closed.
     pub(crate) async fn accept(self: Arc<Self>, endpoint: OverlayEndpoint) {
         while let Some(incoming) = endpoint.accept().await {
@@ -82,13 +85,13 @@ impl Inbound {
             let this = Arc::clone(&self);
             self.tasks.spawn("inbound peer", async move {
                 let _permit = permit;
-                this.peer(incoming).await;
+                this.handle_peer(incoming).await;
             });
         }
     }
 
-    async fn peer(self: Arc<Self>, incoming: Incoming) {
-        let connection = match timeout(HANDSHAKE, async { incoming.accept()?.await }).await {
+    async fn handle_peer(self: Arc<Self>, incoming: Incoming) {
+        let connection = match timeout(HANDSHAKE_TIMEOUT, async { incoming.accept()?.await }).await {
             Ok(Ok(connection)) => connection,
             Ok(Err(error)) => {
                 self.metrics.peer_refused(close_reason(&error));
@@ -99,14 +102,14 @@ impl Inbound {
         };
         let (identity, watched) = match self.identify(&connection) {
             Ok(identified) => identified,
-            Err(Ending { code, text }) => {
+            Err(LocalClose { code, text }) => {
                 self.metrics.peer_refused(code.reason());
                 tracing::warn!(reason = code.reason(), cause = text, "refused a peer");
                 return close(&connection, code, &text);
             }
         };
         let most = self.limits.max_peers_per_identity;
-        let Some(_share) = self.callers.share(&identity, most) else {
+        let Some(_slot) = self.identity_counts.try_acquire(&identity, most) else {
             let text = format!(
                 "{most} peers of this identity are connected, which is the limit: raise limits.max-peers-per-identity"
             );
@@ -116,16 +119,24 @@ impl Inbound {
         };
         let domain = identity.trust_domain();
         let hello = tokio::select! {
-            hello = hello::answer(&connection, domain, &self.membership, &self.transport) => hello,
+            hello = hello::respond(&connection, domain, &self.membership, &self.transport) => hello,
             never = discard(&connection) => match never {},
         };
         match hello {
             Ok(hello) => {
-                let until = vouched_until(&connection);
+                let until = valid_until(&connection);
                 let (cluster, instance) = (hello.cluster, hello.instance);
-                let peer = Peer::new(connection, cluster, instance, identity, watched, until, &self.spare);
-                let peer = Arc::new(peer.speaking(&hello.version));
-                self.serve(&peer, &hello.direct).await;
+                let handle_peer = PeerConnection::new(
+                    connection,
+                    cluster,
+                    instance,
+                    identity,
+                    watched,
+                    until,
+                    &self.spare_windows,
+                );
+                let handle_peer = Arc::new(handle_peer.with_version(&hello.version));
+                self.serve(&handle_peer, &hello.direct).await;
             }
             Err(error) => {
                 self.metrics.peer_refused(error.reason());
@@ -135,8 +146,8 @@ impl Inbound {
     }
 
     /// Who the peer is: a workload that is believed, and from now on watched.
-    fn identify(&self, connection: &Connection) -> Result<(SpiffeId, Watched), Ending> {
-        let refused = |text| Ending { code: CloseCode::NotAWorkload, text };
+    fn identify(&self, connection: &Connection) -> Result<(SpiffeId, TrustGuard), LocalClose> {
+        let refused = |text| LocalClose { code: CloseCode::NotAWorkload, text };
         let identity = peer_identity(connection).map_err(|error| refused(error.to_string()))?;
         if !matches!(identity.role(), SpiffeRole::Workload { .. }) {
             return Err(refused(format!("{identity} is not a workload")));
@@ -144,41 +155,46 @@ impl Inbound {
         Ok((identity, self.membership.trust.watch(connection)?))
     }
 
-    async fn serve(self: Arc<Self>, peer: &Arc<Peer>, direct: &[std::net::SocketAddr]) {
-        let _datagrams = peer.flows.read(&peer.connection, self.metrics.udp().direction(Direction::Inbound));
-        let open = &self.metrics.direction(Direction::Inbound).peers;
+    async fn serve(self: Arc<Self>, handle_peer: &Arc<PeerConnection>, direct: &[std::net::SocketAddr]) {
+        let _datagrams = handle_peer
+            .flows
+            .read(&handle_peer.connection, self.metrics.udp().direction(TrafficDirection::Inbound));
+        let open = &self.metrics.direction(TrafficDirection::Inbound).peers;
         open.inc();
-        tracing::debug!(%peer, identity = %peer.identity, "a peer connected");
+        tracing::debug!(peer = %handle_peer, identity = %handle_peer.identity, "a peer connected");
         let end = tokio::select! {
-            end = peer.supervise(&self.membership, direct, None) => end,
-            end = self.streams(peer) => end,
+            end = handle_peer.supervise(&self.membership, direct, None) => end,
+            end = self.streams(handle_peer) => end,
         };
         open.dec();
-        tracing::debug!(%peer, reason = peer.reason(&end), cause = close_reason_text(&end), "a peer is gone");
+        tracing::debug!(peer = %handle_peer, reason = handle_peer.reason(&end), cause = close_reason_text(&end), "a peer is gone");
     }
 
-    async fn streams(self: &Arc<Self>, peer: &Arc<Peer>) -> causeway_transport::ConnectionError {
+    async fn streams(
+        self: &Arc<Self>,
+        handle_peer: &Arc<PeerConnection>,
+    ) -> causeway_transport::ConnectionError {
         let mut allowed = self.transport.max_streams;
-        let mut turn = 0;
+        let mut batch = 0;
         loop {
-            turn = (turn + 1) % AT_ONCE;
-            if turn == 0 {
+            batch = (batch + 1) % STREAMS_PER_YIELD;
+            if batch == 0 {
                 tokio::task::yield_now().await;
             }
-            let halves = match peer.connection.accept_bi().await {
+            let halves = match handle_peer.connection.accept_bi().await {
                 Ok(halves) => halves,
                 Err(error) => return error,
             };
-            let lease = peer.lease();
+            let lease = handle_peer.lease();
             // each allowed stream costs memory even when it is never opened, so allow more only as they are used
-            if peer.streams() > allowed / 2 && allowed < self.limits.max_streams_per_peer {
+            if handle_peer.streams() > allowed / 2 && allowed < self.limits.max_streams_per_peer {
                 allowed = allowed.saturating_mul(2).min(self.limits.max_streams_per_peer);
-                peer.connection.set_max_concurrent_bi_streams(VarInt::from_u32(allowed));
+                handle_peer.connection.set_max_concurrent_bi_streams(VarInt::from_u32(allowed));
             }
-            let (this, peer) = (Arc::clone(self), Arc::clone(peer));
+            let (this, handle_peer) = (Arc::clone(self), Arc::clone(handle_peer));
             tokio::spawn(Box::pin(async move {
                 let _lease = lease;
-                serve_stream(&this, &peer, halves).await;
+                serve_stream(&this, &handle_peer, halves).await;
             }));
         }
     }

@@ -2,13 +2,13 @@
 
 mod pairs;
 
-pub(crate) use pairs::{Pair, Pairs};
+pub(crate) use pairs::{PairFamilies, PairMetrics};
 
-use crate::access::Direction;
-use crate::balance::BalanceMetrics;
+use crate::access_log::TrafficDirection;
+use crate::load_balancing::BalanceMetrics;
 use crate::udp::UdpMetrics;
-use causeway_client::{ClusterNames, DryRuns};
-use causeway_issuers::KeyMetrics;
+use causeway_control::{ClusterNames, DryRunBuffer};
+use causeway_jwks::JwksMetrics;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -17,7 +17,7 @@ use prometheus_client::registry::Registry;
 use std::ops::Deref;
 use std::sync::Arc;
 
-type Direct<M> = Family<[(&'static str, &'static str); 1], M>;
+type SingleLabelFamily<M> = Family<[(&'static str, &'static str); 1], M>;
 
 /// The metrics of one direction; handles, resolved once.
 #[derive(Clone, Debug)]
@@ -40,21 +40,21 @@ pub struct DirectionMetrics {
 
 /// The metrics of a sidecar. Clones share their values, and cost one counter: each connection has one.
 #[derive(Clone, Debug)]
-pub struct SidecarMetrics(Arc<Handles>);
+pub struct SidecarMetrics(Arc<SidecarMetricHandles>);
 
 /// What [`SidecarMetrics`] shares.
 #[derive(Debug)]
-pub struct Handles {
-    connections: Direct<Counter>,
-    open: Direct<Gauge>,
-    requests: Direct<Counter>,
-    requests_open: Direct<Gauge>,
-    bytes_to_mesh: Direct<Counter>,
-    bytes_from_mesh: Direct<Counter>,
-    peers: Direct<Gauge>,
+pub struct SidecarMetricHandles {
+    connections: SingleLabelFamily<Counter>,
+    open: SingleLabelFamily<Gauge>,
+    requests: SingleLabelFamily<Counter>,
+    requests_open: SingleLabelFamily<Gauge>,
+    bytes_to_mesh: SingleLabelFamily<Counter>,
+    bytes_from_mesh: SingleLabelFamily<Counter>,
+    peers: SingleLabelFamily<Gauge>,
     outcomes: Family<[(&'static str, &'static str); 2], Counter>,
-    pairs: Pairs,
-    request_pairs: Pairs,
+    pairs: PairFamilies,
+    request_pairs: PairFamilies,
     udp: UdpMetrics,
     balance: BalanceMetrics,
     outbound: Arc<DirectionMetrics>,
@@ -62,27 +62,27 @@ pub struct Handles {
     /// Attempts to carry a connection beyond its first.
     pub retries: Counter,
     /// QUIC connections to peers that could not be made, by reason.
-    pub connect_failures: Direct<Counter>,
+    pub connect_failures: SingleLabelFamily<Counter>,
     /// How long a QUIC connection to a peer took, hello included, in seconds.
     pub connect_seconds: Histogram,
     /// How long the application that is served took to accept, in seconds.
     pub upstream_seconds: Histogram,
     /// QUIC connections of peers that were refused or broke the protocol, by reason.
-    pub peers_refused: Direct<Counter>,
+    pub peers_refused: SingleLabelFamily<Counter>,
     /// Attempts to fetch the keys of issuers of end users' tokens.
-    pub keys: KeyMetrics,
+    pub keys: JwksMetrics,
     /// Connections that access policies in dry-run mode would refuse.
     pub dry_run_refusals: Counter,
     /// Which those were, until a gateway is told.
-    pub dry_runs: DryRuns,
+    pub dry_runs: DryRunBuffer,
     /// What clusters are called in the access log.
     pub cluster_names: ClusterNames,
 }
 
 impl Deref for SidecarMetrics {
-    type Target = Handles;
+    type Target = SidecarMetricHandles;
 
-    fn deref(&self) -> &Handles {
+    fn deref(&self) -> &SidecarMetricHandles {
         &self.0
     }
 }
@@ -96,11 +96,14 @@ impl Default for SidecarMetrics {
 impl SidecarMetrics {
     /// Metrics at zero.
     pub fn new() -> Self {
-        let (connections, open) = (Direct::<Counter>::default(), Direct::<Gauge>::default());
-        let (requests, requests_open) = (Direct::<Counter>::default(), Direct::<Gauge>::default());
-        let (bytes_to_mesh, bytes_from_mesh) = (Direct::<Counter>::default(), Direct::<Counter>::default());
-        let peers = Direct::<Gauge>::default();
-        let of = |direction: Direction| {
+        let (connections, open) =
+            (SingleLabelFamily::<Counter>::default(), SingleLabelFamily::<Gauge>::default());
+        let (requests, requests_open) =
+            (SingleLabelFamily::<Counter>::default(), SingleLabelFamily::<Gauge>::default());
+        let (bytes_to_mesh, bytes_from_mesh) =
+            (SingleLabelFamily::<Counter>::default(), SingleLabelFamily::<Counter>::default());
+        let peers = SingleLabelFamily::<Gauge>::default();
+        let of = |direction: TrafficDirection| {
             let label = [("direction", direction.as_str())];
             Arc::new(DirectionMetrics {
                 connections: connections.get_or_create_owned(&label),
@@ -112,9 +115,9 @@ impl SidecarMetrics {
                 peers: peers.get_or_create_owned(&label),
             })
         };
-        Self(Arc::new(Handles {
-            outbound: of(Direction::Outbound),
-            inbound: of(Direction::Inbound),
+        Self(Arc::new(SidecarMetricHandles {
+            outbound: of(TrafficDirection::Outbound),
+            inbound: of(TrafficDirection::Inbound),
             connections,
             open,
             requests,
@@ -123,8 +126,8 @@ impl SidecarMetrics {
             bytes_from_mesh,
             peers,
             outcomes: Family::default(),
-            pairs: Pairs::default(),
-            request_pairs: Pairs::default(),
+            pairs: PairFamilies::default(),
+            request_pairs: PairFamilies::default(),
             udp: UdpMetrics::default(),
             balance: BalanceMetrics::default(),
             retries: Counter::default(),
@@ -133,9 +136,9 @@ impl SidecarMetrics {
             connect_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 14)),
             upstream_seconds: Histogram::new(exponential_buckets(0.0001, 4.0, 9)),
             peers_refused: Family::default(),
-            keys: KeyMetrics::default(),
+            keys: JwksMetrics::default(),
             dry_run_refusals: Counter::default(),
-            dry_runs: DryRuns::default(),
+            dry_runs: DryRunBuffer::default(),
             cluster_names: ClusterNames::default(),
         }))
     }
@@ -177,15 +180,15 @@ impl SidecarMetrics {
     }
 
     /// The metrics of `direction`.
-    pub(crate) fn direction(&self, direction: Direction) -> Arc<DirectionMetrics> {
+    pub(crate) fn direction(&self, direction: TrafficDirection) -> Arc<DirectionMetrics> {
         Arc::clone(match direction {
-            Direction::Outbound => &self.outbound,
-            Direction::Inbound => &self.inbound,
+            TrafficDirection::Outbound => &self.outbound,
+            TrafficDirection::Inbound => &self.inbound,
         })
     }
 
     /// What is counted by source and destination, of connections or of HTTP `requests`.
-    pub(crate) fn pairs(&self, requests: bool) -> &Pairs {
+    pub(crate) fn pairs(&self, requests: bool) -> &PairFamilies {
         if requests { &self.request_pairs } else { &self.pairs }
     }
 
@@ -199,7 +202,7 @@ impl SidecarMetrics {
         &self.balance
     }
 
-    pub(crate) fn outcome(&self, direction: Direction, reason: &'static str) {
+    pub(crate) fn record_outcome(&self, direction: TrafficDirection, reason: &'static str) {
         self.outcomes.get_or_create(&[("direction", direction.as_str()), ("reason", reason)]).inc();
     }
 
@@ -215,7 +218,7 @@ impl SidecarMetrics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::Access;
+    use crate::access_log::AccessLogEntry;
     use causeway_runtime::{Drain, Metrics};
 
     #[test]
@@ -223,10 +226,10 @@ mod tests {
         let (metrics, all) = (SidecarMetrics::new(), Metrics::new());
         all.registry(|registry| metrics.register(registry));
         let (_trigger, drain) = Drain::new();
-        let mut access = Access::begin(Direction::Inbound, &metrics, drain.guard());
+        let mut access = AccessLogEntry::for_connection(TrafficDirection::Inbound, &metrics, drain.guard());
         access.meter.add_to_mesh(5);
-        access.ended("done");
-        assert_eq!((drain.live(), metrics.direction(Direction::Inbound).open.get()), (1, 1));
+        access.set_reason("done");
+        assert_eq!((drain.live(), metrics.direction(TrafficDirection::Inbound).open.get()), (1, 1));
         drop(access);
         assert_eq!(drain.live(), 0);
         let text = all.encode();

@@ -3,36 +3,39 @@
 //! Owns the listeners, the attempts, and what an application sees when its service cannot be reached: a TCP reset, with one
 //! line in the access log that says why.
 
+mod attempts;
 mod connect;
-mod first;
-mod next;
-mod open;
+mod endpoint_selection;
+mod late_detection;
+mod open_stream;
 mod pool;
-mod reach;
-mod silence;
+mod unresponsive_cluster;
 
-pub(crate) use connect::Connector;
-pub(crate) use open::{Attempt, Halves, Opening, client_gone, elsewhere, in_doubt, judge, lost};
-pub(crate) use pool::Pool;
+pub(crate) use connect::PeerConnector;
+pub(crate) use open_stream::{
+    OpenAttemptError, StreamHalves, StreamOpener, check_reply, client_gone, connection_lost,
+    is_retryable_refusal, wait_suspect,
+};
+pub(crate) use pool::PeerPool;
 
-use crate::access::Access;
-use crate::balance::{Balances, Line};
-use crate::bell::when_rung;
-use crate::captured::Entrance;
-use crate::choose::Chooser;
-use crate::failure::Failure;
-use crate::http::connection;
-use crate::http::speech::{self, GRACE, Speech};
-use crate::membership::View;
-use crate::names::Name;
-use crate::peer::Lease;
-use crate::relay::{Begun, End, Stream, relay, reset_tcp};
-use crate::routing::{Connected, Routing};
+use crate::access_log::AccessLogEntry;
+use crate::candidates::CandidateSelector;
+use crate::http_proxy::connection;
+use crate::http_proxy::protocol_detection::{self, DETECTION_TIMEOUT, DetectedProtocol};
+use crate::intercept::OutboundAdmission;
+use crate::load_balancing::{LoadBalancers, PortBalancer};
+use crate::membership::ServiceWatch;
+use crate::names::ActiveName;
+use crate::outbound_error::OutboundError;
+use crate::peer::StreamLease;
+use crate::relay::{RelayEnd, RelayPrelude, RelayStream, relay, reset_tcp};
+use crate::routing::{BackendConnectionPermit, OutboundRouting};
 use crate::udp::FlowLimits;
+use crate::wake_filter::poll_when_woken;
 use causeway_identity::SvidSource;
 use causeway_model::{PortKey, ServiceName};
-use first::Spoken;
-use open::{Opened, Said, TcpOpening};
+use late_detection::ProtocolCell;
+use open_stream::{OpenedStream, ReplayBuffer, TcpOpener};
 use socket2::SockRef;
 use std::fmt;
 use std::io;
@@ -45,65 +48,65 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::sleep;
 
 /// How long to wait after an accept that failed, mostly for want of descriptors.
-pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// What all outbound connections share.
-pub(crate) struct Outbound {
-    pub(crate) pool: Pool,
-    pub(crate) chooser: Chooser,
-    pub(crate) balances: Arc<Balances>,
+pub(crate) struct OutboundProxy {
+    pub(crate) pool: PeerPool,
+    pub(crate) selector: CandidateSelector,
+    pub(crate) balancers: Arc<LoadBalancers>,
     /// What becomes of requests and connections.
-    pub(crate) routing: Arc<Routing>,
+    pub(crate) routing: Arc<OutboundRouting>,
     pub(crate) svid: SvidSource,
     /// What it shares with connections that are captured.
-    pub(crate) entrance: Entrance,
+    pub(crate) admission: OutboundAdmission,
     /// Whether any gateway answers.
-    pub(crate) gateways: watch::Receiver<bool>,
+    pub(crate) gateway_alive: watch::Receiver<bool>,
     /// What flows of UDP may take.
     pub(crate) flows: FlowLimits,
 }
 
 /// What an application writes is a message already: waiting for more only delays it. Connections inherit this from their
 /// listener.
-pub(crate) fn without_delay(listener: std::net::TcpListener) -> io::Result<TcpListener> {
+pub(crate) fn with_nodelay(listener: std::net::TcpListener) -> io::Result<TcpListener> {
     SockRef::from(&listener).set_tcp_nodelay(true)?;
     TcpListener::from_std(listener)
 }
 
 /// A connection of the application, with its place among those that may be open and its record.
-pub(crate) struct Taken {
+pub(crate) struct AcceptedConnection {
     pub(crate) tcp: TcpStream,
     /// In memory of its own, for it is handed on before it is carried.
-    pub(crate) access: Box<Access>,
+    pub(crate) access: Box<AccessLogEntry>,
     pub(crate) permit: OwnedSemaphorePermit,
 }
 
-impl Taken {
+impl AcceptedConnection {
     /// Ends it in a reset, for `failure`.
-    pub(crate) fn refuse(mut self, failure: &Failure) {
-        self.access.failed(failure.reason(), failure);
+    pub(crate) fn refuse(mut self, failure: &OutboundError) {
+        self.access.record_failure(failure.reason(), failure);
         reset_tcp(&self.tcp);
     }
 }
 
 /// Where a connection goes, and what is known of that.
 #[derive(Clone)]
-pub(crate) struct Route {
+pub(crate) struct OutboundRoute {
     /// The service.
     pub(crate) service: ServiceName,
     /// The port of the service.
     pub(crate) port: PortKey,
-    pub(crate) view: View,
+    pub(crate) view: ServiceWatch,
 }
 
-impl Route {
+impl OutboundRoute {
     /// To `port` of `name`.
-    pub(crate) fn to(name: &Name, port: PortKey) -> Self {
+    pub(crate) fn to(name: &ActiveName, port: PortKey) -> Self {
         Self { service: name.name.service.clone(), port, view: name.view.clone() }
     }
 }
 
-impl fmt::Display for Route {
+impl fmt::Display for OutboundRoute {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.service, self.port)
     }
@@ -111,7 +114,7 @@ impl fmt::Display for Route {
 
 /// What is left to do with a connection of the application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Left {
+enum RemainingWork {
     /// Nothing: it has ended.
     Nothing,
     /// To serve the requests on it, of which nothing was taken.
@@ -119,19 +122,19 @@ enum Left {
 }
 
 /// A connection of the application with the stream that is open for it.
-struct Open {
-    stream: Stream,
+struct OpenConnection {
+    stream: RelayStream,
     /// Counts it in the peer's load.
-    lease: Lease,
+    lease: StreamLease,
     /// What was said before.
-    begun: Option<Box<Begun>>,
+    prelude: Option<Box<RelayPrelude>>,
     /// Where it leads to, if the application has said nothing.
-    silent: Option<Arc<Line>>,
+    undetected: Option<Arc<PortBalancer>>,
     /// Its place among those that a route allows.
-    _place: Option<Connected>,
+    _permit: Option<BackendConnectionPermit>,
 }
 
-impl Outbound {
+impl OutboundProxy {
     /// Accepts connections on `listener` until the drain begins.
     ///
     /// # Errors
@@ -139,10 +142,10 @@ impl Outbound {
     pub(crate) async fn listen(
         self: Arc<Self>,
         listener: std::net::TcpListener,
-        route: Route,
+        route: OutboundRoute,
     ) -> io::Result<()> {
-        let listener = without_delay(listener)?;
-        let mut draining = pin!(self.entrance.drain.started());
+        let listener = with_nodelay(listener)?;
+        let mut draining = pin!(self.admission.drain.started());
         loop {
             let accepted = tokio::select! {
                 () = &mut draining => return Ok(()),
@@ -150,122 +153,136 @@ impl Outbound {
             };
             match accepted {
                 Ok((tcp, from)) => {
-                    if let Some(taken) = self.take(tcp, from, &route) {
+                    if let Some(taken) = self.admit(tcp, from, &route) {
                         tokio::spawn(Box::pin(Arc::clone(&self).run(taken, route.clone())));
                     }
                 }
                 Err(error) => {
                     tracing::warn!(listen = ?listener.local_addr(), service = %route, %error, "cannot accept a connection");
-                    sleep(ACCEPT_PAUSE).await;
+                    sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
     }
 
     /// Takes a connection to `route` that was accepted; `None` if there are too many, and it is reset.
-    pub(crate) fn take(&self, tcp: TcpStream, from: SocketAddr, route: &Route) -> Option<Taken> {
+    pub(crate) fn admit(
+        &self,
+        tcp: TcpStream,
+        from: SocketAddr,
+        route: &OutboundRoute,
+    ) -> Option<AcceptedConnection> {
         let service = (route.service.clone(), route.port.port);
-        self.entrance.take(tcp, from, Some(self.svid.current().id().clone()), Some(service))
+        self.admission.admit(tcp, from, Some(self.svid.current().id().clone()), Some(service))
     }
 
     /// One connection with all that it holds.
-    pub(crate) async fn run(self: Arc<Self>, taken: Taken, mut route: Route) {
-        let Taken { tcp, mut access, permit } = taken;
+    pub(crate) async fn run(self: Arc<Self>, accepted: AcceptedConnection, mut route: OutboundRoute) {
+        let AcceptedConnection { tcp, mut access, permit } = accepted;
         access.service = Some((route.service.clone(), route.port.port));
-        let speech = match speech::told_by_port(&route) {
-            Some(speech) => Ok(Some(speech)),
+        let protocol = match protocol_detection::from_port(&route) {
+            Some(protocol) => Ok(Some(protocol)),
             None => tokio::select! {
-                () = self.entrance.cut.cancelled() => return reset_tcp(&tcp),
-                speech = Box::pin(speech::begins(&self, &tcp, &mut route)) => speech,
+                () = self.admission.force_close.cancelled() => return reset_tcp(&tcp),
+                protocol = Box::pin(protocol_detection::detect(&self, &tcp, &mut route)) => protocol,
             },
         };
-        let left = match speech {
-            Ok(Some(Speech::Http)) => Left::Requests,
-            Ok(speech) => {
-                let cut = pin!(self.entrance.cut.cancelled());
+        let remaining = match protocol {
+            Ok(Some(DetectedProtocol::Http)) => RemainingWork::Requests,
+            Ok(protocol) => {
+                let force_close = pin!(self.admission.force_close.cancelled());
                 tokio::select! {
                     biased;
-                    () = when_rung(cut) => return reset_tcp(&tcp),
-                    left = self.carry(&tcp, speech, &route, &mut access) => left,
+                    () = poll_when_woken(force_close) => return reset_tcp(&tcp),
+                    remaining = self.proxy_tcp(&tcp, protocol, &route, &mut access) => remaining,
                 }
             }
-            Err(failure) => return Taken { tcp, access, permit }.refuse(&failure),
+            Err(failure) => return AcceptedConnection { tcp, access, permit }.refuse(&failure),
         };
-        if left == Left::Requests {
-            access.serves_requests();
+        if remaining == RemainingWork::Requests {
+            access.mark_http_connection();
             if let Some(refusal) = Box::pin(connection::serve(&self, tcp, &route, access.src_addr)).await {
-                access.misread(&refusal);
+                access.record_bad_request(&refusal);
             }
         }
         drop(permit);
     }
 
     /// Carries one connection, whose application speaks `speech` if it has said anything, to its end, or until it turns out to make requests.
-    async fn carry(
+    async fn proxy_tcp(
         &self,
         tcp: &TcpStream,
-        speech: Option<Speech>,
-        route: &Route,
-        access: &mut Access,
-    ) -> Left {
+        protocol: Option<DetectedProtocol>,
+        route: &OutboundRoute,
+        access: &mut AccessLogEntry,
+    ) -> RemainingWork {
         // what it takes to reach an endpoint is given back once one is reached
-        let mut open = match Box::pin(self.begin(tcp, speech, route.clone(), access)).await {
+        let mut open = match Box::pin(self.open_tcp_stream(tcp, protocol, route.clone(), access)).await {
             Ok(open) => open,
-            Err(left) => return left,
+            Err(remaining) => return remaining,
         };
-        let idle = self.entrance.limits.idle_timeout.get();
-        if open.silent.is_some()
-            && let Some(left) = Box::pin(first::listen(tcp, &mut open, access, idle)).await
+        let idle = self.admission.limits.idle_timeout.get();
+        if open.undetected.is_some()
+            && let Some(remaining) =
+                Box::pin(late_detection::wait_for_first_bytes(tcp, &mut open, access, idle)).await
         {
-            return left;
+            return remaining;
         }
-        access.count();
+        access.start_pair_metrics();
         let ends = (&access.meter, &open.lease.peer().readers);
-        let end = relay(tcp, &mut open.stream, open.begun.take(), ends, idle).await;
-        access.relayed(end, open.lease.peer());
-        if end == End::Done {
+        let end = relay(tcp, &mut open.stream, open.prelude.take(), ends, idle).await;
+        access.record_relay_end(end, open.lease.peer());
+        if end == RelayEnd::Done {
             open.stream.done().await;
         }
-        Left::Nothing
+        RemainingWork::Nothing
     }
 
     /// Opens a stream for a connection, unless something else is left of it.
-    async fn begin(
+    async fn open_tcp_stream(
         &self,
         tcp: &TcpStream,
-        speech: Option<Speech>,
-        mut route: Route,
-        access: &mut Access,
-    ) -> Result<Open, Left> {
-        let silent = speech.is_none().then(|| self.balances.line(&route.service, route.port));
-        let mut place = None;
+        protocol: Option<DetectedProtocol>,
+        mut route: OutboundRoute,
+        access: &mut AccessLogEntry,
+    ) -> Result<OpenConnection, RemainingWork> {
+        let undetected = protocol.is_none().then(|| self.balancers.for_port(&route.service, route.port));
+        let mut permit = None;
         if let Some(table) = self.routing.table(&route.service, route.port.port) {
-            let led = table.lead_connection(&mut route);
+            let led = table.route_connection(&mut route);
             access.service = Some((route.service.clone(), route.port.port));
             match led {
-                Ok(connected) => place = connected,
+                Ok(connected) => permit = connected,
                 Err(closed) => {
-                    return Err(first::refuse(tcp, silent.as_deref(), &closed.into(), access).await);
+                    return Err(
+                        late_detection::refuse(tcp, undetected.as_deref(), &closed.into(), access).await
+                    );
                 }
             }
         }
-        let (mut said, spoken) = (Said::default(), Spoken::new_with(speech));
-        let mut opening = TcpOpening { tcp, said: &mut said, spoken: &spoken };
-        let reached =
-            first::unless_requests(tcp, &spoken, self.reach(&mut opening, &mut route, access)).await;
+        let (mut sent, detected) = (ReplayBuffer::default(), ProtocolCell::new_with(protocol));
+        let mut opening = TcpOpener { tcp, sent: &mut sent, detected: &detected };
+        let reached = late_detection::unless_http(
+            tcp,
+            &detected,
+            self.open_with_retries(&mut opening, &mut route, access),
+        )
+        .await;
         let Some(reached) = reached else {
             // its server does not speak first any more, if it ever did
-            silent.iter().for_each(|line| line.set_grace(line.grace().max(GRACE)));
-            return Err(Left::Requests);
+            undetected.iter().for_each(|balancer| {
+                balancer.set_detection_timeout(balancer.detection_timeout().max(DETECTION_TIMEOUT))
+            });
+            return Err(RemainingWork::Requests);
         };
-        let silent = silent.filter(|_| !spoken.initialized());
+        let undetected = undetected.filter(|_| !detected.initialized());
         match reached {
-            Ok(Opened { stream, lease, rest }) => {
-                access.accepted();
-                let begun = Begun::new(rest, said.all);
-                Ok(Open { stream, lease, begun, silent, _place: place })
+            Ok(OpenedStream { stream, lease, rest }) => {
+                access.mark_accepted();
+                let prelude = RelayPrelude::new(rest, sent.eof);
+                Ok(OpenConnection { stream, lease, prelude, undetected, _permit: permit })
             }
-            Err(failure) => Err(first::refuse(tcp, silent.as_deref(), &failure, access).await),
+            Err(failure) => Err(late_detection::refuse(tcp, undetected.as_deref(), &failure, access).await),
         }
     }
 }
@@ -278,7 +295,7 @@ mod tests {
     async fn what_is_accepted_is_sent_without_delay() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
-        let listener = without_delay(listener).unwrap();
+        let listener = with_nodelay(listener).unwrap();
         let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (accepted, _) = listener.accept().await.unwrap();
         assert!(accepted.nodelay().unwrap());

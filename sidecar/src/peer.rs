@@ -1,23 +1,23 @@
 //! A connected peer: who it is, how busy its connection is, whether it is in doubt, and when it ends.
 
 mod half_closed;
-mod hearing;
-mod readers;
+mod liveness;
+mod stalled_readers;
 
-pub(crate) use readers::{Readers, Spare};
+pub(crate) use stalled_readers::{SpareWindows, StalledReaders};
 
-use crate::membership::Membership;
-use crate::trust::{Ending, Watched};
+use crate::membership::MeshMembership;
+use crate::trust::{LocalClose, TrustGuard};
 use crate::udp::FlowTable;
-use causeway_identity::{CLOCK_SLACK, not_after};
+use causeway_identity::{MAX_CLOCK_SKEW, not_after};
 use causeway_model::{ClusterId, SpiffeId, WorkloadId};
 use causeway_policy::Caller;
 use causeway_transport::{Connection, ConnectionError, close_reason, peer_chain};
 use causeway_wire::CloseCode;
 use causeway_wire::data::HTTP_SIGNALS;
 use causeway_wire::view::VersionInfo;
-use half_closed::HalfClosed;
-use hearing::Hearing;
+use half_closed::HalfClosedStreams;
+use liveness::ConnectionLiveness;
 use std::convert::Infallible;
 use std::fmt;
 use std::net::SocketAddr;
@@ -28,24 +28,24 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 /// How often an idle connection is looked at.
-const LOOK: Duration = Duration::from_secs(30);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// How often one is that another has replaced.
-const LOOK_SUPERSEDED: Duration = Duration::from_secs(1);
+const SUPERSEDED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often it is seen whether anything was received.
-const LISTEN: Duration = Duration::from_millis(500);
+const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
 /// The same while there is doubt: streams wait for its end.
-const LISTEN_IN_DOUBT: Duration = Duration::from_millis(100);
+const SUSPECT_LIVENESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Until when the peer of a new connection is vouched for by its certificate.
-pub(crate) fn vouched_until(connection: &Connection) -> SystemTime {
+pub(crate) fn valid_until(connection: &Connection) -> SystemTime {
     let chain = peer_chain(connection).unwrap_or_default();
     // the handshake verified the chain, so it can be read; if not, nobody vouches for it
-    not_after(&chain).map_or(SystemTime::UNIX_EPOCH, |at| at + CLOCK_SLACK)
+    not_after(&chain).map_or(SystemTime::UNIX_EPOCH, |at| at + MAX_CLOCK_SKEW)
 }
 
 /// A peer after the hellos.
 #[derive(Debug)]
-pub(crate) struct Peer {
+pub(crate) struct PeerConnection {
     pub(crate) connection: Connection,
     pub(crate) cluster: ClusterId,
     pub(crate) instance: WorkloadId,
@@ -55,21 +55,21 @@ pub(crate) struct Peer {
     /// The newest version of `causeway-data/1` that it speaks.
     pub(crate) protocol: u16,
     /// Requests whose clients have closed their half of the connection.
-    pub(crate) half_closed: HalfClosed,
+    pub(crate) half_closed: HalfClosedStreams,
     /// The flows of UDP that are open.
     pub(crate) flows: FlowTable,
     /// Who reads its streams.
-    pub(crate) readers: Readers,
-    watched: Watched,
+    pub(crate) readers: StalledReaders,
+    trust_guard: TrustGuard,
     /// Past it a certificate that the connection was made with has expired, and nobody vouches for it any more.
-    vouched_until: SystemTime,
+    valid_until: SystemTime,
     streams: AtomicU32,
     last_used: Mutex<Instant>,
-    hearing: Mutex<Hearing>,
+    liveness: Mutex<ConnectionLiveness>,
     /// Whether nothing is heard of the peer although something should be.
-    doubtful: watch::Sender<bool>,
+    suspect: watch::Sender<bool>,
     /// The last stream that was to be opened found no room.
-    full: AtomicBool,
+    at_stream_limit: AtomicBool,
     /// Another connection to the instance has taken the place of this one.
     superseded: AtomicBool,
     /// Wakes who waits for the end of the last stream: it is superseded.
@@ -78,21 +78,21 @@ pub(crate) struct Peer {
 
 /// A stream's share of a peer's load.
 #[derive(Debug)]
-pub(crate) struct Lease(Arc<Peer>);
+pub(crate) struct StreamLease(Arc<PeerConnection>);
 
-impl Peer {
+impl PeerConnection {
     pub(crate) fn new(
         connection: Connection,
         cluster: ClusterId,
         instance: WorkloadId,
         identity: SpiffeId,
-        watched: Watched,
-        vouched_until: SystemTime,
-        spare: &Spare,
+        trust_guard: TrustGuard,
+        valid_until: SystemTime,
+        spare: &SpareWindows,
     ) -> Self {
         let now = Instant::now();
-        let readers = Readers::new(connection.clone(), spare);
-        let hearing = Hearing::new(connection.stats().udp_rx.datagrams, now);
+        let readers = StalledReaders::new(connection.clone(), spare);
+        let liveness = ConnectionLiveness::new(connection.stats().udp_rx.datagrams, now);
         Self {
             connection,
             cluster,
@@ -100,28 +100,28 @@ impl Peer {
             caller: Caller::new(identity.clone()),
             identity,
             protocol: 1,
-            half_closed: HalfClosed::default(),
+            half_closed: HalfClosedStreams::default(),
             flows: FlowTable::default(),
             readers,
-            watched,
-            vouched_until,
+            trust_guard,
+            valid_until,
             streams: AtomicU32::new(0),
             last_used: Mutex::new(now),
-            hearing: Mutex::new(hearing),
-            doubtful: watch::Sender::new(false),
-            full: AtomicBool::new(false),
+            liveness: Mutex::new(liveness),
+            suspect: watch::Sender::new(false),
+            at_stream_limit: AtomicBool::new(false),
             superseded: AtomicBool::new(false),
             wake: Notify::new(),
         }
     }
 
     /// The same peer, which says that it speaks `version`.
-    pub(crate) fn speaking(self, version: &VersionInfo) -> Self {
+    pub(crate) fn with_version(self, version: &VersionInfo) -> Self {
         Self { protocol: version.protocol, ..self }
     }
 
     /// Whether it knows what [`HTTP_SIGNALS`] stands for.
-    pub(crate) fn knows_signals(&self) -> bool {
+    pub(crate) fn supports_http_signals(&self) -> bool {
         self.protocol >= HTTP_SIGNALS
     }
 
@@ -132,12 +132,12 @@ impl Peer {
 
     /// Whether the connection outlived a certificate that it was made with: what is open may finish, and nothing new begins.
     pub(crate) fn is_expired(&self) -> bool {
-        SystemTime::now() >= self.vouched_until
+        SystemTime::now() >= self.valid_until
     }
 
     /// Whether new streams may be opened on it: it stands, and there is no doubt that the peer knows of it.
     pub(crate) fn is_usable(&self) -> bool {
-        self.is_open() && !*self.doubtful.borrow()
+        self.is_open() && !*self.suspect.borrow()
     }
 
     /// Datagrams that have been received on the connection.
@@ -151,50 +151,50 @@ impl Peer {
     }
 
     /// Takes note that a stream's header is sent, which the peer acknowledges at once if it hears it.
-    pub(crate) fn ask(&self) {
-        let mut hearing = self.hearing.lock().unwrap_or_else(PoisonError::into_inner);
-        if !hearing.is_asked() {
+    pub(crate) fn expect_ack(&self) {
+        let mut liveness = self.liveness.lock().unwrap_or_else(PoisonError::into_inner);
+        if !liveness.is_awaiting_ack() {
             let now = Instant::now();
-            hearing.look(self.connection.stats().udp_rx.datagrams, now);
-            hearing.ask(now);
+            liveness.update(self.connection.stats().udp_rx.datagrams, now);
+            liveness.expect_ack(now);
         }
     }
 
     /// Waits until the connection is in doubt, or is not any more. Only a peer that is [listened to](Self::listen) ever is.
-    pub(crate) async fn doubt(&self, doubtful: bool) {
+    pub(crate) async fn wait_suspect(&self, suspect: bool) {
         // it cannot fail: the sender is here
-        let _ = self.doubtful.subscribe().wait_for(|now| *now == doubtful).await;
+        let _ = self.suspect.subscribe().wait_for(|now| *now == suspect).await;
     }
 
     /// Waits until `until` for want of room for another stream; if `hasty`, not at all where the last one found none either.
-    pub(crate) async fn crowded(&self, until: tokio::time::Instant, hasty: bool) {
-        if !(hasty && self.full.load(Relaxed)) {
+    pub(crate) async fn wait_stream_limit(&self, until: tokio::time::Instant, fail_fast: bool) {
+        if !(fail_fast && self.at_stream_limit.load(Relaxed)) {
             tokio::time::sleep_until(until).await;
         }
-        self.full.store(true, Relaxed);
+        self.at_stream_limit.store(true, Relaxed);
     }
 
     /// A stream found room.
-    pub(crate) fn has_room(&self) {
-        if self.full.load(Relaxed) {
-            self.full.store(false, Relaxed);
+    pub(crate) fn clear_stream_limit(&self) {
+        if self.at_stream_limit.load(Relaxed) {
+            self.at_stream_limit.store(false, Relaxed);
         }
     }
 
     /// Keeps judging whether the connection is in doubt. `keep_alive` is how often something is sent on it at least.
-    pub(crate) async fn listen(&self, keep_alive: Duration) -> Infallible {
+    pub(crate) async fn monitor_liveness(&self, keep_alive: Duration) -> Infallible {
         loop {
-            let doubtful = *self.doubtful.borrow();
-            sleep(if doubtful { LISTEN_IN_DOUBT } else { LISTEN }).await;
+            let suspect = *self.suspect.borrow();
+            sleep(if suspect { SUSPECT_LIVENESS_INTERVAL } else { LIVENESS_INTERVAL }).await;
             let (stats, now) = (self.connection.stats(), Instant::now());
-            let judged = {
-                let mut hearing = self.hearing.lock().unwrap_or_else(PoisonError::into_inner);
-                hearing.look(stats.udp_rx.datagrams, now);
-                hearing.is_doubtful(now, stats.path.rtt, keep_alive)
+            let now_suspect = {
+                let mut liveness = self.liveness.lock().unwrap_or_else(PoisonError::into_inner);
+                liveness.update(stats.udp_rx.datagrams, now);
+                liveness.is_suspect(now, stats.path.rtt, keep_alive)
             };
-            if judged != doubtful {
-                tracing::debug!(endpoint = %self, doubtful = judged, "a connection is judged anew");
-                self.doubtful.send_replace(judged);
+            if now_suspect != suspect {
+                tracing::debug!(endpoint = %self, doubtful = now_suspect, "a connection is judged anew");
+                self.suspect.send_replace(now_suspect);
             }
         }
     }
@@ -206,13 +206,13 @@ impl Peer {
     }
 
     /// Why this side ended the connection, if it did: because the peer is not believed any more, or for another reason.
-    pub(crate) fn ending(&self) -> Option<&Ending> {
-        self.watched.ending()
+    pub(crate) fn local_close(&self) -> Option<&LocalClose> {
+        self.trust_guard.local_close()
     }
 
     /// The stable word for the end of the connection, whichever side ended it.
     pub(crate) fn reason(&self, end: &ConnectionError) -> &'static str {
-        self.ending().map_or_else(|| close_reason(end), |ending| ending.code.reason())
+        self.local_close().map_or_else(|| close_reason(end), |local_close| local_close.code.reason())
     }
 
     /// Streams that are open.
@@ -221,26 +221,26 @@ impl Peer {
     }
 
     /// Counts a stream until the lease is dropped.
-    pub(crate) fn lease(self: &Arc<Self>) -> Lease {
+    pub(crate) fn lease(self: &Arc<Self>) -> StreamLease {
         self.streams.fetch_add(1, Relaxed);
-        Lease(Arc::clone(self))
+        StreamLease(Arc::clone(self))
     }
 
     /// Waits for the end of the connection. Closes it when its instance is gone, and when it has no stream and is superseded, has expired
     /// or, if a time is given, had none for so long.
     pub(crate) async fn supervise(
         &self,
-        membership: &Membership,
+        membership: &MeshMembership,
         direct: &[SocketAddr],
         idle: Option<Duration>,
     ) -> ConnectionError {
         let same = self.cluster == membership.cluster && self.instance != membership.instance;
-        let guard =
-            same.then(|| membership.directs.add(self.instance, &self.identity, &self.connection, direct));
+        let guard = same
+            .then(|| membership.direct_paths.add(self.instance, &self.identity, &self.connection, direct));
         let end = tokio::select! {
             end = self.connection.closed() => end,
             () = membership.discovery.gone(self.cluster, self.instance) => {
-                self.watched.end(CloseCode::InstanceGone, "its gateway says that the instance is gone");
+                self.trust_guard.end(CloseCode::InstanceGone, "its gateway says that the instance is gone");
                 self.connection.closed().await
             }
             () = self.idle(idle) => {
@@ -249,7 +249,7 @@ impl Peer {
                 } else {
                     (CloseCode::Done, "no stream for a while, or none and an expired certificate")
                 };
-                self.watched.end(code, text);
+                self.trust_guard.end(code, text);
                 self.connection.closed().await
             }
         };
@@ -259,9 +259,10 @@ impl Peer {
 
     async fn idle(&self, limit: Option<Duration>) {
         loop {
-            let look = if self.superseded.load(Relaxed) { LOOK_SUPERSEDED } else { LOOK };
+            let interval =
+                if self.superseded.load(Relaxed) { SUPERSEDED_CHECK_INTERVAL } else { IDLE_CHECK_INTERVAL };
             tokio::select! {
-                () = sleep(limit.map_or(look, |limit| look.min(limit))) => {}
+                () = sleep(limit.map_or(interval, |limit| interval.min(limit))) => {}
                 () = self.wake.notified() => continue,
             }
             let since = *self.last_used.lock().unwrap_or_else(PoisonError::into_inner);
@@ -274,21 +275,21 @@ impl Peer {
     }
 }
 
-impl Lease {
+impl StreamLease {
     /// Whose load it is of.
-    pub(crate) fn peer(&self) -> &Arc<Peer> {
+    pub(crate) fn peer(&self) -> &Arc<PeerConnection> {
         &self.0
     }
 }
 
-impl Drop for Lease {
+impl Drop for StreamLease {
     fn drop(&mut self) {
         *self.0.last_used.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
         self.0.streams.fetch_sub(1, Relaxed);
     }
 }
 
-impl fmt::Display for Peer {
+impl fmt::Display for PeerConnection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "endpoint {} of cluster {}", self.instance, self.cluster)
     }

@@ -4,17 +4,17 @@
 //! requests; and, for requests of others to this workload, how many each client may make. What a rule means is `causeway-policy`'s, how a
 //! request is tried the outbound side's.
 
-mod clients;
-mod gate;
-mod state;
+mod backend_limits;
+mod client_limits;
+mod rule_state;
 mod table;
 
-pub(crate) use clients::{ClientLimits, NotPassed, TooMany};
-pub(crate) use gate::{Closed, Connected, End, Entry};
-pub(crate) use table::{Ruled, Table};
+pub(crate) use backend_limits::{BackendConnectionPermit, BackendLimitError, BackendOutcome, BackendPermit};
+pub(crate) use client_limits::{ClientLimitError, ClientRateLimits, RateLimitExceeded};
+pub(crate) use table::{PortRouteTable, RoutedRequest};
 
-use crate::names::Subscribed;
-use causeway_client::Routes;
+use crate::names::SubscribedService;
+use causeway_control::RouteCache;
 use causeway_model::{ServiceName, VipName};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,48 +22,54 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 /// Uses a service until what is returned is dropped.
-pub(crate) type Subscribe = dyn Fn(&VipName) -> Subscribed + Send + Sync;
+pub(crate) type SubscribeFn = dyn Fn(&VipName) -> SubscribedService + Send + Sync;
 
 /// How many copies of requests may be under way; what is more is not copied.
-const COPIES: usize = 1000;
+const MAX_MIRRORS: usize = 1000;
 
 /// The tables of one service by port.
-type Ports = BTreeMap<u16, Arc<Table>>;
+type RouteTablesByPort = BTreeMap<u16, Arc<PortRouteTable>>;
 
 /// The routes of the services that the application uses.
-pub(crate) struct Routing {
-    known: watch::Receiver<Arc<Routes>>,
-    subscribe: Box<Subscribe>,
-    tables: Mutex<BTreeMap<ServiceName, Ports>>,
-    copies: Arc<Semaphore>,
+pub(crate) struct OutboundRouting {
+    known: watch::Receiver<Arc<RouteCache>>,
+    subscribe: Box<SubscribeFn>,
+    tables: Mutex<BTreeMap<ServiceName, RouteTablesByPort>>,
+    mirror_permits: Arc<Semaphore>,
 }
 
-impl Routing {
+impl OutboundRouting {
     /// Follows `known`. Services that routes lead to are used by `subscribe`.
-    pub(crate) fn new(known: watch::Receiver<Arc<Routes>>, subscribe: Box<Subscribe>) -> Self {
-        Self { known, subscribe, tables: Mutex::default(), copies: Arc::new(Semaphore::new(COPIES)) }
+    pub(crate) fn new(known: watch::Receiver<Arc<RouteCache>>, subscribe: Box<SubscribeFn>) -> Self {
+        Self {
+            known,
+            subscribe,
+            tables: Mutex::default(),
+            mirror_permits: Arc::new(Semaphore::new(MAX_MIRRORS)),
+        }
     }
 
-    fn tables(&self) -> MutexGuard<'_, BTreeMap<ServiceName, Ports>> {
+    fn tables(&self) -> MutexGuard<'_, BTreeMap<ServiceName, RouteTablesByPort>> {
         self.tables.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The routes for `port` of `service`, if it has any. They are compiled at their first use. Call it on a runtime.
-    pub(crate) fn table(&self, service: &ServiceName, port: u16) -> Option<Arc<Table>> {
-        let known = Arc::clone(self.known.borrow().of(service)?);
+    pub(crate) fn table(&self, service: &ServiceName, port: u16) -> Option<Arc<PortRouteTable>> {
+        let known = Arc::clone(self.known.borrow().get(service)?);
         let mut tables = self.tables();
         let before = tables.get(service).and_then(|ports| ports.get(&port));
-        if let Some(table) = before.filter(|table| table.is_of(&known)) {
+        if let Some(table) = before.filter(|table| table.is_compiled_from(&known)) {
             return Some(Arc::clone(table));
         }
-        let table = Arc::new(Table::new((service, port), known, before.map(AsRef::as_ref), &self.subscribe));
+        let table =
+            Arc::new(PortRouteTable::new((service, port), known, before.map(AsRef::as_ref), &self.subscribe));
         tables.entry(service.clone()).or_default().insert(port, Arc::clone(&table));
         Some(table)
     }
 
     /// Room for another copy of a request, if there is any.
-    pub(crate) fn copy(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.copies).try_acquire_owned().ok()
+    pub(crate) fn try_acquire_mirror(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.mirror_permits).try_acquire_owned().ok()
     }
 
     /// Keeps the tables up to date, so that a request after a change finds the services that it leads to. Run it on the runtime of the
@@ -74,7 +80,7 @@ impl Routing {
             let now = Arc::clone(&known.borrow_and_update());
             let used: Vec<(ServiceName, u16)> = {
                 let mut tables = self.tables();
-                tables.retain(|service, _| now.of(service).is_some());
+                tables.retain(|service, _| now.get(service).is_some());
                 tables
                     .iter()
                     .flat_map(|(service, ports)| ports.keys().map(|port| (service.clone(), *port)))

@@ -17,7 +17,7 @@ mod requests;
 mod room;
 mod routes;
 mod speech;
-#[path = "../../proto/issuers/src/tests/tokens.rs"]
+#[path = "../../proto/identity/jwks/src/tests/tokens.rs"]
 pub(crate) mod tokens;
 mod traffic;
 mod trust;

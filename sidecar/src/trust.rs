@@ -5,7 +5,7 @@
 //! at the end of a rotation, end no connection; a revocation and a removed link do. A revocation of this side's own SVID does,
 //! too: the peers leave, and their goodbye may not arrive, because a workload that is revoked is delivered nothing.
 
-use causeway_identity::{BundleStore, Standing, SvidSource, VerifyError};
+use causeway_identity::{BundleStore, PeerTrust, SvidSource, VerifyError};
 use causeway_transport::{Connection, close, peer_chain};
 use causeway_wire::CloseCode;
 use rustc_hash::FxHashMap;
@@ -16,16 +16,16 @@ use tokio_util::sync::CancellationToken;
 
 /// Why this side ended a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Ending {
+pub(crate) struct LocalClose {
     /// What the peer is told.
     pub(crate) code: CloseCode,
     /// What its operator, and this side's, are told.
     pub(crate) text: String,
 }
 
-impl Ending {
+impl LocalClose {
     /// How the connection of a peer ends that is refused for `error`; `None` if it goes on.
-    fn of(error: &VerifyError) -> Option<Self> {
+    fn from_verify_error(error: &VerifyError) -> Option<Self> {
         match error {
             VerifyError::BadSignature { .. } => None,
             // the peer shall not read whom this side knows
@@ -39,27 +39,35 @@ impl Ending {
 }
 
 /// A connection, what its peer is believed on, and why this side ended it, once it has.
-struct Live {
+struct MonitoredConnection {
     connection: Connection,
-    standing: Standing,
+    peer_trust: PeerTrust,
     /// What the peer believes this side on.
-    own: Option<Standing>,
-    ending: OnceLock<Ending>,
+    own_trust: Option<PeerTrust>,
+    local_close: OnceLock<LocalClose>,
 }
 
-impl Live {
+impl MonitoredConnection {
     /// How the connection is to end by what `bundles` say now; `None` if it goes on.
-    fn judge(&self, bundles: &BundleStore) -> Option<Ending> {
-        let peer = bundles.judge(&self.standing).err().and_then(|error| Ending::of(&error));
-        let own = || bundles.judge(self.own.as_ref()?).err().and_then(|error| Ending::of(&error));
+    fn evaluate(&self, bundles: &BundleStore) -> Option<LocalClose> {
+        let peer = bundles
+            .check_trust(&self.peer_trust)
+            .err()
+            .and_then(|error| LocalClose::from_verify_error(&error));
+        let own = || {
+            bundles
+                .check_trust(self.own_trust.as_ref()?)
+                .err()
+                .and_then(|error| LocalClose::from_verify_error(&error))
+        };
         // whether this side's own cluster is known at the moment is nobody else's matter
-        peer.or_else(|| own().filter(|ending| ending.code == CloseCode::Revoked))
+        peer.or_else(|| own().filter(|local_close| local_close.code == CloseCode::Revoked))
     }
 
-    fn end(&self, ending: Ending) {
+    fn end(&self, local_close: LocalClose) {
         // the first cause is what the peer hears
-        if self.ending.set(ending).is_ok()
-            && let Some(Ending { code, text }) = self.ending.get()
+        if self.local_close.set(local_close).is_ok()
+            && let Some(LocalClose { code, text }) = self.local_close.get()
         {
             close(&self.connection, *code, text);
         }
@@ -67,26 +75,26 @@ impl Live {
 }
 
 #[derive(Default)]
-struct Table {
-    live: Mutex<FxHashMap<u64, Arc<Live>>>,
+struct MonitoredConnections {
+    monitored: Mutex<FxHashMap<u64, Arc<MonitoredConnection>>>,
     next: AtomicU64,
 }
 
-impl Table {
-    fn lock(&self) -> MutexGuard<'_, FxHashMap<u64, Arc<Live>>> {
-        self.live.lock().unwrap_or_else(PoisonError::into_inner)
+impl MonitoredConnections {
+    fn lock(&self) -> MutexGuard<'_, FxHashMap<u64, Arc<MonitoredConnection>>> {
+        self.monitored.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The connections whose peers are watched. Clones share them.
 #[derive(Clone)]
-pub(crate) struct Trust {
+pub(crate) struct TrustMonitor {
     bundles: BundleStore,
     svid: SvidSource,
-    table: Arc<Table>,
+    table: Arc<MonitoredConnections>,
 }
 
-impl Trust {
+impl TrustMonitor {
     /// `svid` is what this side shows its peers.
     pub(crate) fn new(bundles: BundleStore, svid: SvidSource) -> Self {
         Self { bundles, svid, table: Arc::default() }
@@ -96,21 +104,27 @@ impl Trust {
     ///
     /// # Errors
     /// How to close it, because what was believed in the handshake is not any more.
-    pub(crate) fn watch(&self, connection: &Connection) -> Result<Watched, Ending> {
+    pub(crate) fn watch(&self, connection: &Connection) -> Result<TrustGuard, LocalClose> {
         let refused = |error: VerifyError| {
-            let other = || Ending { code: CloseCode::WrongIdentity, text: error.to_string() };
-            Ending::of(&error).unwrap_or_else(other)
+            let other = || LocalClose { code: CloseCode::WrongIdentity, text: error.to_string() };
+            LocalClose::from_verify_error(&error).unwrap_or_else(other)
         };
-        let standing = self.bundles.standing(&peer_chain(connection).unwrap_or_default()).map_err(refused)?;
-        let own = self.bundles.standing(self.svid.current().chain()).ok();
-        let live = Arc::new(Live { connection: connection.clone(), standing, own, ending: OnceLock::new() });
+        let peer_trust =
+            self.bundles.peer_trust(&peer_chain(connection).unwrap_or_default()).map_err(refused)?;
+        let own_trust = self.bundles.peer_trust(self.svid.current().chain()).ok();
+        let monitored = Arc::new(MonitoredConnection {
+            connection: connection.clone(),
+            peer_trust,
+            own_trust,
+            local_close: OnceLock::new(),
+        });
         let key = self.table.next.fetch_add(1, Relaxed);
-        self.table.lock().insert(key, Arc::clone(&live));
-        let watched = Watched { table: Arc::clone(&self.table), key, live };
+        self.table.lock().insert(key, Arc::clone(&monitored));
+        let guard = TrustGuard { table: Arc::clone(&self.table), key, monitored };
         // what changed before it was in the table is seen here, what changes later by the task
-        match watched.live.judge(&self.bundles) {
-            None => Ok(watched),
-            Some(ending) => Err(ending),
+        match guard.monitored.evaluate(&self.bundles) {
+            None => Ok(guard),
+            Some(local_close) => Err(local_close),
         }
     }
 
@@ -119,7 +133,7 @@ impl Trust {
         let mut changes = self.bundles.changes();
         loop {
             changes.mark_unchanged();
-            self.judge_all();
+            self.evaluate_all();
             tokio::select! {
                 () = end.cancelled() => return,
                 // the store has the sender, so this cannot fail
@@ -129,55 +143,55 @@ impl Trust {
     }
 
     /// Judges all connections by the bundles as they are now.
-    pub(crate) fn judge_all(&self) {
+    pub(crate) fn evaluate_all(&self) {
         // a copy, so that connections can come and go meanwhile
-        let all: Vec<Arc<Live>> = self.table.lock().values().cloned().collect();
-        for live in all {
-            if let Some(ending) = live.judge(&self.bundles) {
-                let (identity, reason) = (live.standing.id(), ending.code.reason());
-                tracing::info!(peer = %identity, reason, cause = ending.text, "a connection ends: one side is not to be believed any more");
-                live.end(ending);
+        let all: Vec<Arc<MonitoredConnection>> = self.table.lock().values().cloned().collect();
+        for monitored in all {
+            if let Some(local_close) = monitored.evaluate(&self.bundles) {
+                let (identity, reason) = (monitored.peer_trust.id(), local_close.code.reason());
+                tracing::info!(peer = %identity, reason, cause = local_close.text, "a connection ends: one side is not to be believed any more");
+                monitored.end(local_close);
             }
         }
     }
 }
 
 #[cfg(test)]
-impl Trust {
+impl TrustMonitor {
     /// How many connections are watched.
-    pub(crate) fn watched(&self) -> usize {
+    pub(crate) fn guard(&self) -> usize {
         self.table.lock().len()
     }
 }
 
 /// Keeps a connection watched.
-pub(crate) struct Watched {
-    table: Arc<Table>,
+pub(crate) struct TrustGuard {
+    table: Arc<MonitoredConnections>,
     key: u64,
-    live: Arc<Live>,
+    monitored: Arc<MonitoredConnection>,
 }
 
-impl Watched {
+impl TrustGuard {
     /// Closes the connection, unless this side has done so.
     pub(crate) fn end(&self, code: CloseCode, text: &str) {
-        self.live.end(Ending { code, text: text.to_owned() });
+        self.monitored.end(LocalClose { code, text: text.to_owned() });
     }
 
     /// Why this side ended the connection, if it did.
-    pub(crate) fn ending(&self) -> Option<&Ending> {
-        self.live.ending.get()
+    pub(crate) fn local_close(&self) -> Option<&LocalClose> {
+        self.monitored.local_close.get()
     }
 }
 
-impl Drop for Watched {
+impl Drop for TrustGuard {
     fn drop(&mut self) {
         self.table.lock().remove(&self.key);
     }
 }
 
-impl fmt::Debug for Watched {
+impl fmt::Debug for TrustGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Watched").field(self.live.standing.id()).finish()
+        f.debug_tuple("Watched").field(self.monitored.peer_trust.id()).finish()
     }
 }
 
@@ -188,17 +202,18 @@ mod tests {
     #[test]
     fn a_root_that_is_dropped_ends_nothing_and_strangers_learn_nothing() {
         let id = || "spiffe://phx.mesh/ns/shop/sa/web".parse::<causeway_model::SpiffeId>().unwrap();
-        assert_eq!(Ending::of(&VerifyError::BadSignature { id: id() }), None);
+        assert_eq!(LocalClose::from_verify_error(&VerifyError::BadSignature { id: id() }), None);
         let known = vec!["lhr.mesh".parse().unwrap()];
         let trust_domain = id().trust_domain().clone();
         let unlinked =
-            Ending::of(&VerifyError::UnknownTrustDomain { id: id(), trust_domain, known }).unwrap();
+            LocalClose::from_verify_error(&VerifyError::UnknownTrustDomain { id: id(), trust_domain, known })
+                .unwrap();
         assert_eq!(unlinked.code, CloseCode::NotLinked);
         assert!(unlinked.text.contains("phx.mesh") && !unlinked.text.contains("lhr.mesh"));
         for error in
             [VerifyError::Revoked { id: id(), issued_before: 7 }, VerifyError::SignerRevoked { id: id() }]
         {
-            let revoked = Ending::of(&error).unwrap();
+            let revoked = LocalClose::from_verify_error(&error).unwrap();
             assert_eq!(revoked.code, CloseCode::Revoked);
             assert!(revoked.text.contains("spiffe://phx.mesh/ns/shop/sa/web"), "{}", revoked.text);
         }

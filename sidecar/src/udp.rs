@@ -8,13 +8,13 @@
 //! Payloads are dropped rather than waited for, each counted by reason. Which endpoint a flow goes to is `outbound`'s concern, as for
 //! TCP; the bytes are `causeway-wire`'s.
 
-mod counts;
 mod flow;
+mod flow_stream;
 mod limits;
 mod listener;
+mod metrics;
 mod open;
 mod outbox;
-mod pump;
 mod serve;
 mod sink;
 mod socket;
@@ -22,9 +22,9 @@ mod source;
 mod table;
 mod uplink;
 
-pub(crate) use counts::UdpMetrics;
 pub(crate) use limits::FlowLimits;
-pub(crate) use listener::{Flows, Lookup, Routes};
+pub(crate) use listener::{FlowRoutes, UdpListener, VipRouteLookup};
+pub(crate) use metrics::UdpMetrics;
 pub(crate) use serve::{discard, serve};
 pub(crate) use socket::{bind, connect};
 pub(crate) use source::FlowSource;

@@ -1,14 +1,14 @@
 //! The root certificates of a context.
 
-use crate::failure::Failure;
+use crate::failure::CliError;
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
 /// The certificates in `pem`, each of which can be a root; `origin` is for messages.
-pub(crate) fn roots(pem: &str, origin: &str) -> Result<Vec<CertificateDer<'static>>, Failure> {
+pub(crate) fn roots(pem: &str, origin: &str) -> Result<Vec<CertificateDer<'static>>, CliError> {
     let refused = |cause: String| {
-        Failure::new("context_ca", format!("the root certificates of {origin} cannot be used"))
+        CliError::new("context_ca", format!("the root certificates of {origin} cannot be used"))
             .cause(cause)
             .fix("copy the context file from the gateway again, or give --ca FILE")
     };

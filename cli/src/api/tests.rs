@@ -1,15 +1,15 @@
 //! The client against a server that has the admin API's certificates and a router of the test's own.
 
-use super::{Api, Request};
-use crate::context::Access;
-use crate::failure::Failure;
+use super::{AdminClient, AdminRequest};
+use crate::context::AdminContext;
+use crate::failure::CliError;
 use axum::body::Body;
 use axum::extract::{Path, RawQuery};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use causeway_gateway::admin::api::{CreateToken, CreatedToken, Problem, ServiceEvent};
+use causeway_gateway::admin::api::{ApiProblem, CreateTokenRequest, CreatedToken, ServiceEvent};
 use causeway_gateway::context::ContextFile;
 use causeway_identity::{ClusterCa, KeyPair, web_server_config};
 use causeway_runtime::{bind_tcp, serve_https};
@@ -52,11 +52,11 @@ impl Server {
         Self { ca, addr, runtime }
     }
 
-    fn api(&self) -> Api {
+    fn api(&self) -> AdminClient {
         self.api_with("s3cret", &pem(&self.ca))
     }
 
-    fn api_with(&self, credential: &str, ca: &str) -> Api {
+    fn api_with(&self, credential: &str, ca: &str) -> AdminClient {
         api_at(&format!("https://{}", self.addr), credential, ca)
     }
 }
@@ -72,18 +72,24 @@ fn pem(ca: &ClusterCa) -> String {
     format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
 }
 
-fn api_at(admin: &str, credential: &str, ca: &str) -> Api {
+fn api_at(admin: &str, credential: &str, ca: &str) -> AdminClient {
     api_with_more(admin, &[], credential, ca)
 }
 
-fn api_with_more(admin: &str, also: &[&str], credential: &str, ca: &str) -> Api {
+fn api_with_more(admin: &str, also: &[&str], credential: &str, ca: &str) -> AdminClient {
     let file = ContextFile {
         admin: admin.into(),
         credential: credential.into(),
         ca: ca.into(),
         also: also.iter().map(|also| (*also).to_owned()).collect(),
     };
-    Api::new(Access { origin: "context iad".into(), path: PathBuf::new(), file, _forward: None }).unwrap()
+    AdminClient::new(AdminContext {
+        origin: "context iad".into(),
+        path: PathBuf::new(),
+        file,
+        _forward: None,
+    })
+    .unwrap()
 }
 
 fn router() -> Router {
@@ -104,16 +110,16 @@ async fn echo(
 ) -> Response {
     if headers.get("authorization").is_none_or(|value| value != "Bearer s3cret") {
         let problem =
-            Problem { reason: "credential".into(), message: "the credential is not known here".into() };
+            ApiProblem { reason: "credential".into(), message: "the credential is not known here".into() };
         return (StatusCode::UNAUTHORIZED, Json(problem)).into_response();
     }
     Json(json!({ "name": name, "query": query, "body": body })).into_response()
 }
 
-async fn create(Json(asked): Json<CreateToken>) -> Response {
+async fn create(Json(asked): Json<CreateTokenRequest>) -> Response {
     if asked.services.is_empty() {
         let message = "a workload token needs a service or an account".to_owned();
-        return (StatusCode::CONFLICT, Json(Problem { reason: "token-empty".into(), message }))
+        return (StatusCode::CONFLICT, Json(ApiProblem { reason: "token-empty".into(), message }))
             .into_response();
     }
     Json(CreatedToken { id: "01".into(), token: asked.services.join("+"), expires_at: 7, warnings: vec![] })
@@ -129,29 +135,29 @@ async fn watch() -> Body {
     Body::from_stream(stream::iter(pieces))
 }
 
-fn failure<T>(result: anyhow::Result<T>) -> Failure {
-    result.err().unwrap().downcast::<Failure>().unwrap()
+fn failure<T>(result: anyhow::Result<T>) -> CliError {
+    result.err().unwrap().downcast::<CliError>().unwrap()
 }
 
 #[test]
 fn a_request_carries_credential_query_and_body() {
     let server = Server::start();
     let api = server.api();
-    let got: Value = api.send(&Request::get("/v1/echo/a.b").query("x", Some("1 2"))).unwrap();
+    let got: Value = api.send(&AdminRequest::get("/v1/echo/a.b").query("x", Some("1 2"))).unwrap();
     assert_eq!(got, json!({ "name": "a.b", "query": "x=1%202", "body": "" }));
-    let put: Value = api.send(&Request::put("/v1/echo/c", &json!({ "to": ["phx"] })).unwrap()).unwrap();
+    let put: Value = api.send(&AdminRequest::put("/v1/echo/c", &json!({ "to": ["phx"] })).unwrap()).unwrap();
     assert_eq!(put["body"], "{\"to\":[\"phx\"]}");
-    let gone: Value = api.send(&Request::delete("/v1/echo/d").query("from", Some("phx"))).unwrap();
+    let gone: Value = api.send(&AdminRequest::delete("/v1/echo/d").query("from", Some("phx"))).unwrap();
     assert_eq!(gone["query"], "from=phx");
-    let body = CreateToken { services: vec!["a.b:80/tcp".into()], ..CreateToken::default() };
+    let body = CreateTokenRequest { services: vec!["a.b:80/tcp".into()], ..CreateTokenRequest::default() };
     assert_eq!(api.post::<CreatedToken>("/v1/tokens", &body).unwrap().token, "a.b:80/tcp");
 }
 
 #[test]
 fn a_problem_keeps_its_reason_and_words() {
     let server = Server::start();
-    let refused = failure(server.api().post::<CreatedToken>("/v1/tokens", &CreateToken::default()));
-    let expected = Failure::new("token-empty", "a workload token needs a service or an account");
+    let refused = failure(server.api().post::<CreatedToken>("/v1/tokens", &CreateTokenRequest::default()));
+    let expected = CliError::new("token-empty", "a workload token needs a service or an account");
     assert_eq!(refused, expected);
     let wrong = server.api_with("other", &pem(&server.ca));
     let refused = failure(wrong.get::<Value>("/v1/echo/a"));
@@ -223,7 +229,7 @@ fn another_gateway_of_the_context_answers_when_the_first_cannot_be_reached() {
     let api = api_with_more(&gone, &[&there], "s3cret", &pem(&server.ca));
     let got: Value = api.get("/v1/echo/a.b").unwrap();
     assert_eq!((got["name"].as_str(), api.address()), (Some("a.b"), there.as_str()));
-    api.try_another();
+    api.use_next_gateway();
     assert_eq!(api.address(), gone);
     let refused = failure(api_with_more(&gone, &[&gone], "x", &pem(&server.ca)).get::<Value>("/v1/status"));
     assert_eq!(refused.reason, "refused");
@@ -236,14 +242,15 @@ fn another_gateway_of_the_context_answers_when_the_first_cannot_be_reached() {
 #[test]
 fn an_answer_that_does_not_come_is_given_up() {
     let server = Server::start();
-    let request = Request::get("/v1/slow").within(Duration::from_millis(200));
+    let request = AdminRequest::get("/v1/slow").timeout(Duration::from_millis(200));
     assert_eq!(failure(server.api().send::<Value>(&request)).reason, "timeout");
 }
 
 #[test]
 fn a_watch_gives_one_event_a_line_until_it_ends() {
     let server = Server::start();
-    let mut watch = server.api().watch(&Request::get("/v1/services").query("watch", Some("true"))).unwrap();
+    let mut watch =
+        server.api().watch(&AdminRequest::get("/v1/services").query("watch", Some("true"))).unwrap();
     let mut names = Vec::new();
     while let Some(event) = watch.next::<ServiceEvent>().unwrap() {
         match event {
@@ -257,7 +264,7 @@ fn a_watch_gives_one_event_a_line_until_it_ends() {
 #[test]
 fn a_watch_ends_with_an_error_when_the_line_is_not_an_event() {
     let server = Server::start();
-    let mut watch = server.api().watch(&Request::get("/v1/html")).unwrap();
+    let mut watch = server.api().watch(&AdminRequest::get("/v1/html")).unwrap();
     assert_eq!(failure(watch.next::<ServiceEvent>()).reason, "watch_ended");
 }
 

@@ -1,23 +1,23 @@
 //! What answers warn of: things that were accepted and are probably not what was meant.
 
 use crate::output;
-use causeway_gateway::admin::api::Warning;
+use causeway_gateway::admin::api::ApiWarning;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 
 /// The part of an answer that is about the request.
 #[derive(Default, Deserialize)]
-struct Answer {
+struct ResponseWarnings {
     #[serde(default)]
-    warnings: Vec<Warning>,
+    warnings: Vec<ApiWarning>,
 }
 
 /// An answer, or a list of them.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Answers {
-    One(Answer),
-    List(Vec<Answer>),
+enum WarningsBody {
+    One(ResponseWarnings),
+    List(Vec<ResponseWarnings>),
 }
 
 /// Writes the warnings of the answer `body` to standard error.
@@ -32,12 +32,12 @@ fn warnings(body: &[u8]) -> BTreeSet<String> {
     if !body.windows(FIELD.len()).any(|part| part == FIELD) {
         return BTreeSet::new();
     }
-    let answers = match serde_json::from_slice(body) {
-        Ok(Answers::One(one)) => vec![one],
-        Ok(Answers::List(list)) => list,
+    let responses = match serde_json::from_slice(body) {
+        Ok(WarningsBody::One(one)) => vec![one],
+        Ok(WarningsBody::List(list)) => list,
         Err(_) => Vec::new(),
     };
-    answers.into_iter().flat_map(|answer| answer.warnings).map(|warning| warning.message).collect()
+    responses.into_iter().flat_map(|response| response.warnings).map(|warning| warning.message).collect()
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! A long-running process of the demo: started, watched, killed and started again. Its output goes to a file.
 
-use super::guardian::Guardian;
-use super::{http, wait};
+use super::reaper::ProcessReaper;
+use super::{http_client, wait};
 use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{File, OpenOptions};
@@ -14,20 +14,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How much of the end of a log is looked at for its last lines, in bytes.
-const TAIL: u64 = 16 * 1024;
+const LOG_TAIL_BYTES: u64 = 16 * 1024;
 /// How long a process may take until it is ready.
-const READY: Duration = Duration::from_secs(15);
+const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Where processes find what they share.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct DemoEnvironment {
     /// This program.
     pub(super) exe: PathBuf,
     /// The demo's folder.
     pub(super) dir: PathBuf,
 }
 
-impl Place {
+impl DemoEnvironment {
     /// The folder of the CLI contexts.
     pub(super) fn contexts(&self) -> PathBuf {
         self.dir.join("contexts")
@@ -45,19 +45,19 @@ impl Place {
 
 /// A process that runs, or ran and may run again.
 #[derive(Debug)]
-pub(super) struct Child {
+pub(super) struct DemoProcess {
     name: String,
     telemetry: SocketAddr,
     log: PathBuf,
     process: Option<std::process::Child>,
-    guardian: Arc<Guardian>,
+    reaper: Arc<ProcessReaper>,
 }
 
-impl Child {
+impl DemoProcess {
     /// A process that does not run yet; `telemetry` is where it says whether it is ready.
-    pub(super) fn new(name: String, telemetry: SocketAddr, dir: &Path, guardian: Arc<Guardian>) -> Self {
+    pub(super) fn new(name: String, telemetry: SocketAddr, dir: &Path, reaper: Arc<ProcessReaper>) -> Self {
         let log = dir.join(format!("{name}.log"));
-        Self { name, telemetry, log, process: None, guardian }
+        Self { name, telemetry, log, process: None, reaper }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -76,31 +76,32 @@ impl Child {
         let both = log.try_clone().with_context(|| format!("cannot write {}", self.log.display()))?;
         let process = command.stdout(log).stderr(both).spawn();
         let process = process.with_context(|| format!("cannot start {}", self.name))?;
-        self.guardian.watch(process.id());
+        self.reaper.register(process.id());
         self.process = Some(process);
         Ok(())
     }
 
     /// Waits until it says that it is ready.
-    pub(super) async fn ready(&mut self) -> Result<Duration> {
+    pub(super) async fn wait_ready(&mut self) -> Result<Duration> {
         let (name, telemetry) = (self.name.clone(), self.telemetry);
         let what = format!("{name} is ready (http://{telemetry}/ready)");
-        let ((), took) = wait::until(&what, READY, async || {
+        let ((), took) = wait::until(&what, READY_TIMEOUT, async || {
             // without this the wait would go on for what cannot come
-            if let Some(status) = self.ended() {
-                return Err(wait::Not::Ever(format!("{name} ended: {status}")));
+            if let Some(status) = self.poll_exit() {
+                return Err(wait::UnmetCondition::Impossible(format!("{name} ended: {status}")));
             }
-            let answer = http::get(telemetry, "/ready").await.map_err(|error| format!("{error:#}"))?;
-            if answer.status == 200 { Ok(()) } else { Err(format!("HTTP {}", answer.status).into()) }
+            let response =
+                http_client::get(telemetry, "/ready").await.map_err(|error| format!("{error:#}"))?;
+            if response.status == 200 { Ok(()) } else { Err(format!("HTTP {}", response.status).into()) }
         })
         .await?;
         Ok(took)
     }
 
     /// How it ended, if it has; it then counts as not running.
-    pub(super) fn ended(&mut self) -> Option<ExitStatus> {
+    pub(super) fn poll_exit(&mut self) -> Option<ExitStatus> {
         let status = self.process.as_mut()?.try_wait().ok().flatten()?;
-        self.gone();
+        self.mark_exited();
         Some(status)
     }
 
@@ -109,7 +110,7 @@ impl Child {
         let Some(process) = self.process.as_mut() else { bail!("{} does not run", self.name) };
         process.kill().with_context(|| format!("cannot kill {}", self.name))?;
         let _ = process.wait();
-        self.gone();
+        self.mark_exited();
         Ok(())
     }
 
@@ -120,9 +121,9 @@ impl Child {
         }
     }
 
-    fn gone(&mut self) {
+    fn mark_exited(&mut self) {
         if let Some(process) = self.process.take() {
-            self.guardian.forget(process.id());
+            self.reaper.unregister(process.id());
         }
     }
 
@@ -132,7 +133,7 @@ impl Child {
     }
 }
 
-impl Drop for Child {
+impl Drop for DemoProcess {
     fn drop(&mut self) {
         if self.process.is_some() {
             let _ = self.kill();
@@ -143,9 +144,9 @@ impl Drop for Child {
 fn tail(path: &Path, lines: usize) -> std::io::Result<Vec<String>> {
     let mut file = File::open(path)?;
     let end = file.metadata()?.len();
-    file.seek(SeekFrom::Start(end.saturating_sub(TAIL)))?;
+    file.seek(SeekFrom::Start(end.saturating_sub(LOG_TAIL_BYTES)))?;
     let mut bytes = Vec::new();
-    file.take(TAIL).read_to_end(&mut bytes)?;
+    file.take(LOG_TAIL_BYTES).read_to_end(&mut bytes)?;
     let text = String::from_utf8_lossy(&bytes);
     let all: Vec<_> = text.lines().collect();
     Ok(all[all.len().saturating_sub(lines)..].iter().map(ToString::to_string).collect())
@@ -168,7 +169,7 @@ mod tests {
 
     #[test]
     fn the_callers_cluster_is_not_the_demos() {
-        let place = Place { exe: "/bin/causeway".into(), dir: "/d".into() };
+        let place = DemoEnvironment { exe: "/bin/causeway".into(), dir: "/d".into() };
         let command = place.command();
         let envs: Vec<_> = command.get_envs().collect();
         assert!(envs.contains(&("CAUSEWAY_CONTEXT_DIR".as_ref(), Some("/d/contexts".as_ref()))));

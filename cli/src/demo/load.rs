@@ -1,13 +1,13 @@
 //! The load that a tour puts on the mesh: many requests at once, a download, and streams that show every gap.
 
+mod stats;
 mod streams;
-mod tally;
 
-pub(super) use tally::Tally;
+pub(super) use stats::DemoRequestStats;
 
-use super::http::Connection;
-use super::plan::Cluster;
-use super::stall::Reads;
+use super::http_client::DemoConnection;
+use super::stall::ReadTimeline;
+use super::topology::DemoCluster;
 use super::wait;
 use anyhow::{Result, anyhow, bail};
 use std::net::SocketAddr;
@@ -19,72 +19,74 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// How many requests are in flight at any time, half of them each way.
-pub(super) const REQUESTS: usize = 1000;
+pub(super) const CONCURRENT_REQUESTS: usize = 1000;
 /// How long the service takes for each of them, in milliseconds: what keeps them in flight.
-pub(super) const SERVICE_MS: u64 = 500;
+pub(super) const SERVICE_DELAY_MS: u64 = 500;
 /// The size of the download, in bytes.
-pub(super) const DOWNLOAD: u64 = 200_000_000;
+pub(super) const DOWNLOAD_BYTES: u64 = 200_000_000;
 /// How fast it goes at most, in bytes a second: slow enough that both kills happen during it.
-pub(super) const RATE: u64 = 25_000_000;
+pub(super) const DOWNLOAD_RATE: u64 = 25_000_000;
 /// How many streams look for gaps, from iad to phx and back.
-const TICKERS: [usize; 2] = [4, 2];
+const TICK_STREAMS: [usize; 2] = [4, 2];
 /// How long the whole load may take to run.
-const RAMP: Duration = Duration::from_secs(20);
+const RAMP_UP_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the download may take in all.
-const DOWNLOAD_LIMIT: Duration = Duration::from_secs(40);
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(40);
 /// How long what runs may take to end.
-const STOP: Duration = Duration::from_secs(15);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A load that runs.
 #[derive(Debug)]
-pub(super) struct Load {
-    began: Instant,
+pub(super) struct DemoLoad {
+    started_at: Instant,
     stop: CancellationToken,
-    tally: Arc<Tally>,
+    stats: Arc<DemoRequestStats>,
     requests: Vec<JoinHandle<()>>,
-    tickers: Vec<JoinHandle<Result<Reads>>>,
-    download: JoinHandle<Result<Reads>>,
+    tickers: Vec<JoinHandle<Result<ReadTimeline>>>,
+    download: JoinHandle<Result<ReadTimeline>>,
 }
 
 /// What came of a load.
 #[derive(Debug)]
-pub(super) struct Outcome {
-    pub(super) tally: Arc<Tally>,
+pub(super) struct DemoLoadOutcome {
+    pub(super) stats: Arc<DemoRequestStats>,
     /// The streams that look for gaps, those that broke as errors.
-    pub(super) ticks: Vec<Result<Reads>>,
-    pub(super) download: Result<Reads>,
+    pub(super) ticks: Vec<Result<ReadTimeline>>,
+    pub(super) download: Result<ReadTimeline>,
 }
 
-impl Load {
+impl DemoLoad {
     /// Starts it, and returns when every request loop has had an answer and the download has begun.
     pub(super) async fn start() -> Result<Self> {
-        let (began, stop) = (Instant::now(), CancellationToken::new());
-        let tally = Arc::new(Tally::default());
-        let requests = (0..REQUESTS).map(|index| {
-            let to = Cluster::BOTH[index % 2].load_entrance();
+        let (started_at, stop) = (Instant::now(), CancellationToken::new());
+        let stats = Arc::new(DemoRequestStats::default());
+        let requests = (0..CONCURRENT_REQUESTS).map(|index| {
+            let to = DemoCluster::BOTH[index % 2].load_listen_addr();
             // spread over the time that a request takes, as they would be in life
-            let delay = Duration::from_millis(SERVICE_MS) * u32::try_from(index).unwrap_or(0) / 1000;
-            tokio::spawn(request_loop(to, delay, stop.clone(), tally.clone()))
+            let delay = Duration::from_millis(SERVICE_DELAY_MS) * u32::try_from(index).unwrap_or(0) / 1000;
+            tokio::spawn(request_loop(to, delay, stop.clone(), stats.clone()))
         });
         let requests: Vec<_> = requests.collect();
-        let ramp = wait::until("every request loop has had an answer", RAMP, async || match tally.loops() {
-            REQUESTS => Ok(()),
-            loops => Err(format!("{loops} of {REQUESTS}; {}", tally.errors()).into()),
+        let ramp = wait::until("every request loop has had an answer", RAMP_UP_TIMEOUT, async || match stats
+            .loops()
+        {
+            CONCURRENT_REQUESTS => Ok(()),
+            loops => Err(format!("{loops} of {CONCURRENT_REQUESTS}; {}", stats.errors()).into()),
         });
         if let Err(error) = ramp.await {
             stop.cancel();
             return Err(error);
         }
-        let entrances = Cluster::BOTH.into_iter().zip(TICKERS);
-        let tickers = entrances.flat_map(|(cluster, count)| vec![cluster.load_entrance(); count]);
-        let tickers = tickers.map(|to| tokio::spawn(ticks(to, began, stop.clone()))).collect();
-        let download = tokio::spawn(download(Cluster::Iad.load_entrance(), began));
-        Ok(Self { began, stop, tally, requests, tickers, download })
+        let clusters = DemoCluster::BOTH.into_iter().zip(TICK_STREAMS);
+        let tickers = clusters.flat_map(|(cluster, count)| vec![cluster.load_listen_addr(); count]);
+        let tickers = tickers.map(|to| tokio::spawn(ticks(to, started_at, stop.clone()))).collect();
+        let download = tokio::spawn(download(DemoCluster::Iad.load_listen_addr(), started_at));
+        Ok(Self { started_at, stop, stats, requests, tickers, download })
     }
 
     /// The time since the load began, as its reads have it.
-    pub(super) fn now(&self) -> Duration {
-        self.began.elapsed()
+    pub(super) fn elapsed(&self) -> Duration {
+        self.started_at.elapsed()
     }
 
     /// Whether the download still goes on.
@@ -93,30 +95,30 @@ impl Load {
     }
 
     /// Waits for the end of the download and ends the rest.
-    pub(super) async fn finish(mut self) -> Outcome {
-        let download = match timeout(DOWNLOAD_LIMIT, &mut self.download).await {
+    pub(super) async fn finish(mut self) -> DemoLoadOutcome {
+        let download = match timeout(DOWNLOAD_TIMEOUT, &mut self.download).await {
             Ok(joined) => joined.unwrap_or_else(|error| Err(error.into())),
-            Err(_) => Err(anyhow!("the download did not end within {DOWNLOAD_LIMIT:?}")),
+            Err(_) => Err(anyhow!("the download did not end within {DOWNLOAD_TIMEOUT:?}")),
         };
         self.stop.cancel();
         let mut ticks = Vec::new();
         for ticker in std::mem::take(&mut self.tickers) {
-            ticks.push(match timeout(STOP, ticker).await {
+            ticks.push(match timeout(STOP_TIMEOUT, ticker).await {
                 Ok(joined) => joined.unwrap_or_else(|error| Err(error.into())),
-                Err(_) => Err(anyhow!("a stream did not end within {STOP:?}")),
+                Err(_) => Err(anyhow!("a stream did not end within {STOP_TIMEOUT:?}")),
             });
         }
-        let deadline = tokio::time::Instant::now() + STOP;
+        let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
         for request in std::mem::take(&mut self.requests) {
             if tokio::time::timeout_at(deadline, request).await.is_err() {
-                self.tally.failed("a request had no end".to_owned());
+                self.stats.failed("a request had no end".to_owned());
             }
         }
-        Outcome { tally: self.tally.clone(), ticks, download }
+        DemoLoadOutcome { stats: self.stats.clone(), ticks, download }
     }
 }
 
-impl Drop for Load {
+impl Drop for DemoLoad {
     fn drop(&mut self) {
         self.stop.cancel();
         self.download.abort();
@@ -124,7 +126,12 @@ impl Drop for Load {
 }
 
 /// One request after another over a connection that stays open.
-async fn request_loop(to: SocketAddr, delay: Duration, stop: CancellationToken, tally: Arc<Tally>) {
+async fn request_loop(
+    to: SocketAddr,
+    delay: Duration,
+    stop: CancellationToken,
+    stats: Arc<DemoRequestStats>,
+) {
     sleep(delay).await;
     let mut connection = None;
     let mut first = true;
@@ -132,29 +139,29 @@ async fn request_loop(to: SocketAddr, delay: Duration, stop: CancellationToken, 
         let start = Instant::now();
         match request(&mut connection, to).await {
             Ok(()) => {
-                tally.done(start.elapsed());
+                stats.done(start.elapsed());
                 if std::mem::take(&mut first) {
-                    tally.loop_runs();
+                    stats.record_loop_started();
                 }
             }
             Err(error) => {
                 connection = None;
-                tally.failed(format!("{error:#}"));
+                stats.failed(format!("{error:#}"));
                 // a mesh that is down is not to be asked as fast as it goes
-                sleep(Duration::from_millis(SERVICE_MS)).await;
+                sleep(Duration::from_millis(SERVICE_DELAY_MS)).await;
             }
         }
     }
 }
 
-async fn request(connection: &mut Option<Connection>, to: SocketAddr) -> Result<()> {
+async fn request(connection: &mut Option<DemoConnection>, to: SocketAddr) -> Result<()> {
     let open = match connection.take() {
         Some(open) => connection.insert(open),
-        None => connection.insert(Connection::open(to).await?),
+        None => connection.insert(DemoConnection::open(to).await?),
     };
-    let answer = open.get(&format!("/wait/{SERVICE_MS}")).await?;
-    if answer.status != 200 || answer.body != SERVICE_MS.to_string().as_bytes() {
-        bail!("a wrong answer: HTTP {}, {} bytes", answer.status, answer.body.len());
+    let response = open.get(&format!("/wait/{SERVICE_DELAY_MS}")).await?;
+    if response.status != 200 || response.body != SERVICE_DELAY_MS.to_string().as_bytes() {
+        bail!("a wrong answer: HTTP {}, {} bytes", response.status, response.body.len());
     }
     Ok(())
 }
@@ -163,10 +170,10 @@ async fn request(connection: &mut Option<Connection>, to: SocketAddr) -> Result<
 pub(super) async fn fresh_requests(to: SocketAddr, count: usize) -> Result<Vec<String>> {
     let mut endpoints = Vec::new();
     for number in 1..=count {
-        let said = super::http::text(to, "/")
+        let body = super::http_client::text(to, "/")
             .await
             .map_err(|error| error.context(format!("request {number} of {count}")))?;
-        let endpoint = said.split("endpoint ").nth(1).and_then(|rest| rest.split(',').next());
+        let endpoint = body.split("endpoint ").nth(1).and_then(|rest| rest.split(',').next());
         endpoints.extend(endpoint.map(str::to_owned));
     }
     Ok(endpoints)

@@ -1,72 +1,75 @@
 //! The two clusters as running processes: brought up with the CLI's own verbs, looked at through them, and ended.
 
-use super::child::{Child, Place};
-use super::guardian::Guardian;
-use super::plan::{self, Cluster, GatewayPlan, SidecarPlan};
-use super::service::Services;
-use super::verb::offer;
-use super::wait::{self, Not};
-use super::{http, ports};
+use super::child::{DemoEnvironment, DemoProcess};
+use super::reaper::ProcessReaper;
+use super::run_command::offer;
+use super::service::DemoServices;
+use super::topology::{self, DemoCluster, DemoGateway, DemoSidecar};
+use super::wait::{self, UnmetCondition};
+use super::{http_client, ports};
 use anyhow::{Context, Result};
-use causeway_gateway::admin::counted;
+use causeway_gateway::admin::pluralize;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long it may take until every gateway knows every endpoint.
-const SETTLE: Duration = Duration::from_secs(15);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long processes may take to end when asked to.
-const STOP: Duration = Duration::from_secs(8);
+const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// How many gateways a sidecar is attached to, if there are that many.
 const ATTACHMENTS: usize = 2;
 /// How many lines of each log are shown when something failed.
-const TAIL: usize = 8;
+const LOG_TAIL_LINES: usize = 8;
 
 /// The processes of the demo. Dropping it kills them.
 #[derive(Debug)]
-pub(super) struct Mesh {
-    pub(super) place: Place,
-    pub(super) gateways: Vec<(GatewayPlan, Child)>,
-    pub(super) sidecars: Vec<(SidecarPlan, Child)>,
-    services: Services,
+pub(super) struct DemoMesh {
+    pub(super) env: DemoEnvironment,
+    pub(super) gateways: Vec<(DemoGateway, DemoProcess)>,
+    pub(super) sidecars: Vec<(DemoSidecar, DemoProcess)>,
+    services: DemoServices,
 }
 
-impl Mesh {
+impl DemoMesh {
     /// Two clusters with so many gateways each, of which nothing runs yet but the workloads; `dir` is for what they write.
     pub(super) fn new(dir: PathBuf, gateways_per_cluster: u8) -> Result<Self> {
         let exe = std::env::current_exe().context("cannot find this program's file")?;
-        let guardian = Arc::new(Guardian::start(&exe)?);
-        let (gateways, sidecars) = (plan::gateways(gateways_per_cluster), plan::sidecars());
-        let services = Services::start(sidecars.clone())?;
-        let child = |name, telemetry| Child::new(name, telemetry, &dir, guardian.clone());
+        let reaper = Arc::new(ProcessReaper::start(&exe)?);
+        let (gateways, sidecars) = (topology::gateways(gateways_per_cluster), topology::sidecars());
+        let services = DemoServices::start(sidecars.clone())?;
+        let child = |name, telemetry| DemoProcess::new(name, telemetry, &dir, reaper.clone());
         let gateways: Vec<_> =
             gateways.into_iter().map(|plan| (plan, child(plan.name(), plan.telemetry()))).collect();
         let sidecars: Vec<_> =
             sidecars.into_iter().map(|plan| (plan, child(plan.name(), plan.telemetry()))).collect();
         ports::check(gateways.iter().map(|(plan, _)| *plan), sidecars.iter().map(|(plan, _)| *plan))?;
-        Ok(Self { place: Place { exe, dir }, gateways, sidecars, services })
+        Ok(Self { env: DemoEnvironment { exe, dir }, gateways, sidecars, services })
     }
 
     /// Starts everything, links the clusters, exports both services, and returns when a call works both ways.
     pub(super) async fn bring_up(&mut self) -> Result<()> {
-        self.start_gateways(GatewayPlan::votes, false).await?;
-        self.start_gateways(|plan| !plan.votes(), true).await?;
-        for cluster in Cluster::BOTH {
+        self.start_gateways(DemoGateway::is_voter, false).await?;
+        self.start_gateways(|plan| !plan.is_voter(), true).await?;
+        for cluster in DemoCluster::BOTH {
             self.start_sidecars(cluster).await?;
         }
         self.link().await?;
-        for cluster in Cluster::BOTH {
+        for cluster in DemoCluster::BOTH {
             let export =
                 ["export", cluster.service(), "--to", cluster.other().name(), "--context", cluster.name()];
-            self.place.out(&export).await?;
+            self.env.run_ok(&export).await?;
         }
         for (_, child) in &mut self.sidecars {
-            child.ready().await?;
+            child.wait_ready().await?;
         }
-        self.settled().await?;
-        for cluster in Cluster::BOTH {
+        self.wait_converged().await?;
+        for cluster in DemoCluster::BOTH {
             let what = format!("{} answers in {cluster}", cluster.other().service());
-            wait::until(&what, SETTLE, async || Ok(http::text(cluster.entrance(), "/").await?)).await?;
+            wait::until(&what, CONVERGENCE_TIMEOUT, async || {
+                Ok(http_client::text(cluster.listen_addr(), "/").await?)
+            })
+            .await?;
         }
         Ok(())
     }
@@ -74,38 +77,38 @@ impl Mesh {
     /// Starts those gateways, with a token if they are to join, and waits until they are ready.
     pub(super) async fn start_gateways(
         &mut self,
-        which: impl Fn(GatewayPlan) -> bool,
+        which: impl Fn(DemoGateway) -> bool,
         join: bool,
     ) -> Result<()> {
         for (plan, child) in self.gateways.iter_mut().filter(|(plan, _)| which(*plan)) {
             let create = ["token", "create", "--role", "gateway", "--context", plan.cluster.name()];
-            let token = if join { Some(self.place.out(&create).await?) } else { None };
-            let mut command = self.place.command();
-            command.args(plan.args(&self.place.dir, token.as_deref()));
+            let token = if join { Some(self.env.run_ok(&create).await?) } else { None };
+            let mut command = self.env.command();
+            command.args(plan.args(&self.env.dir, token.as_deref()));
             child.start(command)?;
         }
         for (_, child) in self.gateways.iter_mut().filter(|(plan, _)| which(*plan)) {
-            child.ready().await?;
+            child.wait_ready().await?;
         }
         Ok(())
     }
 
-    async fn start_sidecars(&mut self, cluster: Cluster) -> Result<()> {
-        let ([people, load], uses) = (cluster.declared(), cluster.endpoints().to_string());
-        let services = ["--service", &people, "--service", &load];
+    async fn start_sidecars(&mut self, cluster: DemoCluster) -> Result<()> {
+        let ([http_port, load], uses) = (cluster.service_specs(), cluster.endpoints().to_string());
+        let services = ["--service", &http_port, "--service", &load];
         let create =
             [&["token", "create", "--uses", &uses, "--context", cluster.name()][..], &services].concat();
-        let token = self.place.out(&create).await?;
-        for sidecar in SidecarPlan::of(cluster) {
+        let token = self.env.run_ok(&create).await?;
+        for sidecar in DemoSidecar::all_in(cluster) {
             self.start_sidecar(sidecar, Some(&token))?;
         }
         Ok(())
     }
 
     /// Starts a sidecar; without a token it needs the certificate that it has.
-    pub(super) fn start_sidecar(&mut self, sidecar: SidecarPlan, token: Option<&str>) -> Result<()> {
-        let mut command = self.place.command();
-        command.args(sidecar.args(&self.place.dir, self.services.addr(sidecar)?));
+    pub(super) fn start_sidecar(&mut self, sidecar: DemoSidecar, token: Option<&str>) -> Result<()> {
+        let mut command = self.env.command();
+        command.args(sidecar.args(&self.env.dir, self.services.addr(sidecar)?));
         if let Some(token) = token {
             command.env("CAUSEWAY_TOKEN", token);
         }
@@ -113,22 +116,22 @@ impl Mesh {
     }
 
     async fn link(&self) -> Result<()> {
-        let (iad, phx) = (Cluster::Iad.name(), Cluster::Phx.name());
-        let token = self.place.out(&["link", "invite", "--for", phx, "--context", iad]).await?;
-        self.place.out(&["link", "accept", &token, "--context", phx]).await?;
+        let (iad, phx) = (DemoCluster::Iad.name(), DemoCluster::Phx.name());
+        let token = self.env.run_ok(&["link", "invite", "--for", phx, "--context", iad]).await?;
+        self.env.run_ok(&["link", "accept", &token, "--context", phx]).await?;
         Ok(())
     }
 
     /// Waits until every gateway that runs knows every endpoint that runs, and every sidecar is attached as it should be;
     /// returns how long it took and what came last.
-    pub(super) async fn settled(&self) -> Result<(Duration, String)> {
+    pub(super) async fn wait_converged(&self) -> Result<(Duration, String)> {
         let what = "every gateway knows every endpoint, and every sidecar is attached";
         let mut last = "at once".to_owned();
-        let ((), took) = wait::until(what, SETTLE, async || {
+        let ((), took) = wait::until(what, CONVERGENCE_TIMEOUT, async || {
             for gateway in self.running_gateways() {
-                if let Err(Not::Yet(missing)) = self.knows_all(gateway).await {
+                if let Err(UnmetCondition::Pending(missing)) = self.check_converged(gateway).await {
                     last = format!("last was {missing}");
-                    return Err(Not::Yet(missing));
+                    return Err(UnmetCondition::Pending(missing));
                 }
             }
             Ok(())
@@ -138,15 +141,15 @@ impl Mesh {
     }
 
     /// Waits until every gateway that runs has just the endpoints that run in its answers.
-    pub(super) async fn found(&self, cluster: Cluster, limit: Duration) -> Result<Duration> {
+    pub(super) async fn wait_for_endpoints(&self, cluster: DemoCluster, limit: Duration) -> Result<Duration> {
         let what = format!(
             "every gateway knows {} of {}",
-            counted(self.running_sidecars(cluster), "endpoint"),
+            pluralize(self.running_sidecars(cluster), "endpoint"),
             cluster.service()
         );
         let ((), took) = wait::until(&what, limit, async || {
             for gateway in self.running_gateways() {
-                self.knows(gateway, cluster).await?;
+                self.check_endpoints(gateway, cluster).await?;
             }
             Ok(())
         })
@@ -154,16 +157,16 @@ impl Mesh {
         Ok(took)
     }
 
-    async fn knows_all(&self, gateway: GatewayPlan) -> Result<(), Not> {
-        for cluster in Cluster::BOTH {
-            self.knows(gateway, cluster).await?;
+    async fn check_converged(&self, gateway: DemoGateway) -> Result<(), UnmetCondition> {
+        for cluster in DemoCluster::BOTH {
+            self.check_endpoints(gateway, cluster).await?;
         }
         let of_cluster = self.running_gateways().filter(|other| other.cluster == gateway.cluster).count();
         let wanted = ATTACHMENTS.min(of_cluster);
-        let workloads = self.place.workloads(&gateway.context()).await?;
+        let workloads = self.env.workloads(&gateway.context()).await?;
         match workloads.iter().find(|workload| workload.gateways.len() < wanted) {
             None => Ok(()),
-            Some(one) => Err(Not::Yet(format!(
+            Some(one) => Err(UnmetCondition::Pending(format!(
                 "{}: {} is attached to {} of {wanted} gateways",
                 gateway.name(),
                 one.identity,
@@ -172,44 +175,58 @@ impl Mesh {
         }
     }
 
-    async fn knows(&self, gateway: GatewayPlan, cluster: Cluster) -> Result<(), Not> {
-        let services = self.place.services(&gateway.context()).await?;
+    async fn check_endpoints(
+        &self,
+        gateway: DemoGateway,
+        cluster: DemoCluster,
+    ) -> Result<(), UnmetCondition> {
+        let services = self.env.services(&gateway.context()).await?;
         let running = self.running_sidecars(cluster);
         let name = gateway.name();
         let Some(offer) = offer(&services, cluster.service(), cluster.name()) else {
-            return Err(Not::Yet(format!("{name} does not know {} of {cluster}", cluster.service())));
+            return Err(UnmetCondition::Pending(format!(
+                "{name} does not know {} of {cluster}",
+                cluster.service()
+            )));
         };
         if (offer.healthy, offer.total, offer.stale_for) == (running, running, None) {
             return Ok(());
         }
-        Err(Not::Yet(format!("{name}: {}", super::verb::describe(cluster.service(), offer))))
+        Err(UnmetCondition::Pending(format!(
+            "{name}: {}",
+            super::run_command::describe(cluster.service(), offer)
+        )))
     }
 
     /// The gateways that run.
-    pub(super) fn running_gateways(&self) -> impl Iterator<Item = GatewayPlan> {
+    pub(super) fn running_gateways(&self) -> impl Iterator<Item = DemoGateway> {
         self.gateways.iter().filter(|(_, child)| child.pid().is_some()).map(|(plan, _)| *plan)
     }
 
-    fn running_sidecars(&self, cluster: Cluster) -> u32 {
+    fn running_sidecars(&self, cluster: DemoCluster) -> u32 {
         let running =
             self.sidecars.iter().filter(|(plan, child)| plan.cluster == cluster && child.pid().is_some());
         u32::try_from(running.count()).unwrap_or(u32::MAX)
     }
 
     /// A gateway's process.
-    pub(super) fn gateway(&mut self, wanted: GatewayPlan) -> Result<&mut Child> {
-        let found = self.gateways.iter_mut().find(|(plan, _)| *plan == wanted);
-        found.map(|(_, child)| child).with_context(|| format!("there is no gateway {}", wanted.name()))
+    pub(super) fn gateway(&mut self, wanted: DemoGateway) -> Result<&mut DemoProcess> {
+        let wait_for_endpoints = self.gateways.iter_mut().find(|(plan, _)| *plan == wanted);
+        wait_for_endpoints
+            .map(|(_, child)| child)
+            .with_context(|| format!("there is no gateway {}", wanted.name()))
     }
 
     /// A sidecar's process.
-    pub(super) fn sidecar(&mut self, wanted: SidecarPlan) -> Result<&mut Child> {
-        let found = self.sidecars.iter_mut().find(|(plan, _)| *plan == wanted);
-        found.map(|(_, child)| child).with_context(|| format!("there is no sidecar {}", wanted.name()))
+    pub(super) fn sidecar(&mut self, wanted: DemoSidecar) -> Result<&mut DemoProcess> {
+        let wait_for_endpoints = self.sidecars.iter_mut().find(|(plan, _)| *plan == wanted);
+        wait_for_endpoints
+            .map(|(_, child)| child)
+            .with_context(|| format!("there is no sidecar {}", wanted.name()))
     }
 
     /// Every process.
-    pub(super) fn children(&mut self) -> impl Iterator<Item = &mut Child> {
+    pub(super) fn children(&mut self) -> impl Iterator<Item = &mut DemoProcess> {
         let gateways = self.gateways.iter_mut().map(|(_, child)| child);
         gateways.chain(self.sidecars.iter_mut().map(|(_, child)| child))
     }
@@ -227,7 +244,7 @@ impl Mesh {
         for child in self.children() {
             let state = child.pid().map_or("does not run".to_owned(), |pid| format!("pid {pid}"));
             text.push_str(&format!("--- {} ({state}), the last lines of its log\n", child.name()));
-            for line in child.log_tail(TAIL) {
+            for line in child.log_tail(LOG_TAIL_LINES) {
                 text.push_str(&format!("    {line}\n"));
             }
         }
@@ -235,14 +252,18 @@ impl Mesh {
     }
 }
 
-async fn stop(mut children: Vec<&mut Child>) -> Vec<String> {
-    children.retain_mut(|child| child.ended().is_none() && child.pid().is_some());
+async fn stop(mut children: Vec<&mut DemoProcess>) -> Vec<String> {
+    children.retain_mut(|child| child.poll_exit().is_none() && child.pid().is_some());
     for child in &children {
         child.terminate();
     }
-    let _ = wait::until("the processes end", STOP, async || {
-        children.retain_mut(|child| child.ended().is_none());
-        if children.is_empty() { Ok(()) } else { Err(Not::Yet(format!("{} run", children.len()))) }
+    let _ = wait::until("the processes end", STOP_TIMEOUT, async || {
+        children.retain_mut(|child| child.poll_exit().is_none());
+        if children.is_empty() {
+            Ok(())
+        } else {
+            Err(UnmetCondition::Pending(format!("{} run", children.len())))
+        }
     })
     .await;
     for child in &mut children {

@@ -1,34 +1,34 @@
 //! Looks whether the demo's addresses are free before anything starts: a demo that runs already is told as that.
 
-use super::plan::{GatewayPlan, SidecarPlan};
-use crate::failure::Failure;
+use super::topology::{DemoGateway, DemoSidecar};
+use crate::failure::CliError;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
 /// # Errors
 /// The first address that cannot be used, and why.
 pub(super) fn check(
-    gateways: impl Iterator<Item = GatewayPlan>,
-    sidecars: impl Iterator<Item = SidecarPlan>,
-) -> Result<(), Failure> {
+    gateways: impl Iterator<Item = DemoGateway>,
+    sidecars: impl Iterator<Item = DemoSidecar>,
+) -> Result<(), CliError> {
     for gateway in gateways {
-        UdpSocket::bind(gateway.overlay()).map_err(|error| taken("UDP", gateway.overlay(), &error))?;
-        tcp(gateway.admin())?;
-        tcp(gateway.telemetry())?;
+        UdpSocket::bind(gateway.overlay()).map_err(|error| bind_error("UDP", gateway.overlay(), &error))?;
+        check_tcp(gateway.admin())?;
+        check_tcp(gateway.telemetry())?;
     }
     for sidecar in sidecars {
-        sidecar.listen().into_iter().flatten().try_for_each(tcp)?;
-        tcp(sidecar.telemetry())?;
+        sidecar.listen().into_iter().flatten().try_for_each(check_tcp)?;
+        check_tcp(sidecar.telemetry())?;
     }
     Ok(())
 }
 
-fn tcp(addr: SocketAddr) -> Result<(), Failure> {
-    TcpListener::bind(addr).map(drop).map_err(|error| taken("TCP", addr, &error))
+fn check_tcp(addr: SocketAddr) -> Result<(), CliError> {
+    TcpListener::bind(addr).map(drop).map_err(|error| bind_error("TCP", addr, &error))
 }
 
-fn taken(protocol: &str, addr: SocketAddr, error: &std::io::Error) -> Failure {
+fn bind_error(protocol: &str, addr: SocketAddr, error: &std::io::Error) -> CliError {
     let failure =
-        Failure::new("demo_address", format!("the demo needs {protocol} {addr} on this machine: {error}"));
+        CliError::new("demo_address", format!("the demo needs {protocol} {addr} on this machine: {error}"));
     match error.kind() {
         std::io::ErrorKind::AddrInUse => failure
             .cause("another process has it; most likely another demo runs")
@@ -48,10 +48,10 @@ mod tests {
     fn a_taken_address_is_named() {
         let held = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = held.local_addr().unwrap();
-        let failure = tcp(addr).unwrap_err();
+        let failure = check_tcp(addr).unwrap_err();
         assert!(failure.message.contains(&format!("TCP {addr}")), "{failure:?}");
         assert!(failure.causes[0].contains("another demo"), "{failure:?}");
         drop(held);
-        tcp(addr).unwrap();
+        check_tcp(addr).unwrap();
     }
 }

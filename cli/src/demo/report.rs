@@ -1,7 +1,7 @@
 //! What a tour saw: told line by line as it happens, and summed up at the end.
 
-use super::load::Outcome;
-use super::stall::{Stall, median};
+use super::load::DemoLoadOutcome;
+use super::stall::{FailoverStall, median};
 use crate::output;
 use anyhow::Result;
 use std::time::{Duration, Instant};
@@ -10,14 +10,15 @@ use std::time::{Duration, Instant};
 pub(super) const STALL_LIMIT: Duration = Duration::from_millis(200);
 /// What a single kill may cost, while the median keeps to the limit: more than that only where the binary is not optimised, which needs
 /// the processors for itself and notices late what it notices.
-const LONGEST: Duration = if cfg!(debug_assertions) { Duration::from_millis(500) } else { STALL_LIMIT };
+const MAX_SINGLE_STALL: Duration =
+    if cfg!(debug_assertions) { Duration::from_millis(500) } else { STALL_LIMIT };
 
 /// The tally of a tour.
 #[derive(Debug)]
-pub(super) struct Report {
+pub(super) struct TourReport {
     /// Where lines go.
-    say: fn(&str) -> Result<()>,
-    began: Instant,
+    print: fn(&str) -> Result<()>,
+    started_at: Instant,
     steps: usize,
     failures: Vec<String>,
     requests: u64,
@@ -26,14 +27,14 @@ pub(super) struct Report {
     broken_downloads: usize,
     streams: usize,
     broken_streams: usize,
-    stalls: Vec<Stall>,
+    stalls: Vec<FailoverStall>,
 }
 
-impl Report {
-    pub(super) fn new(say: fn(&str) -> Result<()>) -> Self {
+impl TourReport {
+    pub(super) fn new(print: fn(&str) -> Result<()>) -> Self {
         Self {
-            say,
-            began: Instant::now(),
+            print,
+            started_at: Instant::now(),
             steps: 0,
             failures: Vec::new(),
             requests: 0,
@@ -49,66 +50,74 @@ impl Report {
     /// Says what is done next.
     pub(super) fn step(&mut self, title: &str) -> Result<()> {
         self.steps += 1;
-        (self.say)(&format!("\n{:>2}. {title}  [{:.1} s]", self.steps, self.began.elapsed().as_secs_f64()))
+        (self.print)(&format!(
+            "\n{:>2}. {title}  [{:.1} s]",
+            self.steps,
+            self.started_at.elapsed().as_secs_f64()
+        ))
     }
 
     /// Says what was seen.
-    pub(super) fn saw(&self, seen: &str) -> Result<()> {
-        (self.say)(&indented("    ", seen))
+    pub(super) fn log(&self, seen: &str) -> Result<()> {
+        (self.print)(&indented("    ", seen))
     }
 
     /// Says what is not as it should be.
-    pub(super) fn failed(&mut self, failure: impl Into<String>) -> Result<()> {
+    pub(super) fn fail(&mut self, failure: impl Into<String>) -> Result<()> {
         let failure = failure.into();
-        (self.say)(&indented("    FAILED: ", &failure))?;
+        (self.print)(&indented("    FAILED: ", &failure))?;
         self.failures.push(failure);
         Ok(())
     }
 
     /// Counts and tells what came of a load.
-    pub(super) fn outcome(&mut self, outcome: &Outcome) -> Result<()> {
-        let tally = &outcome.tally;
+    pub(super) fn record_outcome(&mut self, record_outcome: &DemoLoadOutcome) -> Result<()> {
+        let tally = &record_outcome.stats;
         let (requests, failed) = (tally.requests(), tally.failures());
         self.requests += requests;
         self.failed_requests += failed;
-        self.saw(&format!("{requests} requests, {failed} failed, the slowest took {}", ms(tally.slowest())))?;
+        self.log(&format!("{requests} requests, {failed} failed, the slowest took {}", ms(tally.slowest())))?;
         if failed > 0 {
-            self.failed(format!("{failed} of {requests} requests failed: {}", tally.errors()))?;
+            self.fail(format!("{failed} of {requests} requests failed: {}", tally.errors()))?;
         }
         self.downloads += 1;
-        if let Err(error) = &outcome.download {
+        if let Err(error) = &record_outcome.download {
             self.broken_downloads += 1;
-            self.failed(format!("the download broke: {error:#}"))?;
+            self.fail(format!("the download broke: {error:#}"))?;
         } else {
-            self.saw("the download is whole, and every byte of it is right")?;
+            self.log("the download is whole, and every byte of it is right")?;
         }
-        self.streams += outcome.ticks.len();
-        for error in outcome.ticks.iter().filter_map(|ticks| ticks.as_ref().err()) {
+        self.streams += record_outcome.ticks.len();
+        for error in record_outcome.ticks.iter().filter_map(|ticks| ticks.as_ref().err()) {
             self.broken_streams += 1;
-            self.failed(format!("a stream broke: {error:#}"))?;
+            self.fail(format!("a stream broke: {error:#}"))?;
         }
         Ok(())
     }
 
     /// Counts and tells what a kill did.
-    pub(super) fn stall(&mut self, stall: Stall) -> Result<()> {
-        self.saw(&format!(
+    pub(super) fn record_stall(&mut self, record_stall: FailoverStall) -> Result<()> {
+        self.log(&format!(
             "SIGKILL of {}: stall {} (ticks {}, download {}; in the calm second before {})",
-            stall.killed,
-            ms(stall.worst()),
-            ms(stall.ticks),
-            ms(stall.download),
-            ms(stall.calm)
+            record_stall.killed,
+            ms(record_stall.worst()),
+            ms(record_stall.ticks),
+            ms(record_stall.download),
+            ms(record_stall.baseline)
         ))?;
-        if stall.worst() >= LONGEST {
-            self.failed(format!("the stall of {} is not under {}", ms(stall.worst()), ms(LONGEST)))?;
+        if record_stall.worst() >= MAX_SINGLE_STALL {
+            self.fail(format!(
+                "the stall of {} is not under {}",
+                ms(record_stall.worst()),
+                ms(MAX_SINGLE_STALL)
+            ))?;
         }
-        self.stalls.push(stall);
+        self.stalls.push(record_stall);
         Ok(())
     }
 
     /// Whether all is as it should be.
-    pub(super) fn is_fine(&self) -> bool {
+    pub(super) fn has_passed(&self) -> bool {
         self.failures.is_empty() && median(&self.stalls).is_none_or(|median| median < STALL_LIMIT)
     }
 
@@ -119,13 +128,11 @@ impl Report {
             format!("{} broken downloads (of {})", self.broken_downloads, self.downloads),
             format!("{} broken streams (of {})", self.broken_streams, self.streams),
         ];
-        lines.extend(
-            self.stalls
-                .iter()
-                .map(|stall| format!("stall {} at the kill of {}", ms(stall.worst()), stall.killed)),
-        );
+        lines.extend(self.stalls.iter().map(|record_stall| {
+            format!("stall {} at the kill of {}", ms(record_stall.worst()), record_stall.killed)
+        }));
         if let (Some(median), Some(worst)) =
-            (median(&self.stalls), self.stalls.iter().map(Stall::worst).max())
+            (median(&self.stalls), self.stalls.iter().map(FailoverStall::worst).max())
         {
             lines.push(format!(
                 "stall: median {}, longest {}, limit {}",
@@ -135,8 +142,8 @@ impl Report {
             ));
         }
         lines.extend(self.failures.iter().map(|failure| indented("FAILED: ", failure)));
-        let verdict = if self.is_fine() { "everything is fine" } else { "NOT everything is fine" };
-        lines.push(format!("{verdict}, {:.1} s", self.began.elapsed().as_secs_f64()));
+        let verdict = if self.has_passed() { "everything is fine" } else { "NOT everything is fine" };
+        lines.push(format!("{verdict}, {:.1} s", self.started_at.elapsed().as_secs_f64()));
         lines.join("\n")
     }
 }
@@ -154,27 +161,27 @@ fn indented(label: &str, text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::load::Tally;
-    use super::super::stall::Reads;
+    use super::super::load::DemoRequestStats;
+    use super::super::stall::ReadTimeline;
     use super::*;
     use anyhow::anyhow;
 
-    fn stall(killed: &str, ticks: u64) -> Stall {
+    fn stall(killed: &str, ticks: u64) -> FailoverStall {
         let ms = Duration::from_millis;
-        Stall { killed: killed.into(), ticks: ms(ticks), download: ms(30), calm: ms(5) }
+        FailoverStall { killed: killed.into(), ticks: ms(ticks), download: ms(30), baseline: ms(5) }
     }
 
     #[test]
     fn a_fine_tour_is_told_in_numbers() {
-        let mut report = Report::new(|_| Ok(()));
-        let outcome = Outcome {
-            tally: Tally::default().into(),
-            ticks: vec![Ok(Reads::default())],
-            download: Ok(Reads::default()),
+        let mut report = TourReport::new(|_| Ok(()));
+        let outcome = DemoLoadOutcome {
+            stats: DemoRequestStats::default().into(),
+            ticks: vec![Ok(ReadTimeline::default())],
+            download: Ok(ReadTimeline::default()),
         };
-        report.outcome(&outcome).unwrap();
+        report.record_outcome(&outcome).unwrap();
         for (killed, ticks) in [("iad-1", 80), ("phx-1", 20), ("iad-2", 120)] {
-            report.stall(stall(killed, ticks)).unwrap();
+            report.record_stall(stall(killed, ticks)).unwrap();
         }
         let summary = report.summary();
         for line in [
@@ -186,17 +193,17 @@ mod tests {
         ] {
             assert!(summary.contains(line), "{line} is not in\n{summary}");
         }
-        assert!(report.is_fine());
+        assert!(report.has_passed());
     }
 
     #[test]
     fn the_median_and_each_stall_have_their_limits() {
         let report_of = |stalls: &[u64]| {
-            let mut report = Report::new(|_| Ok(()));
+            let mut report = TourReport::new(|_| Ok(()));
             for ticks in stalls {
-                report.stall(stall("iad-1", *ticks)).unwrap();
+                report.record_stall(stall("iad-1", *ticks)).unwrap();
             }
-            report.is_fine()
+            report.has_passed()
         };
         assert!(report_of(&[80, 199, 90, 70]));
         assert_eq!(report_of(&[80, 499, 90, 70]), cfg!(debug_assertions));
@@ -206,15 +213,15 @@ mod tests {
 
     #[test]
     fn a_long_stall_and_a_broken_stream_are_failures() {
-        let mut report = Report::new(|_| Ok(()));
-        report.stall(stall("iad-1", 200)).unwrap();
-        assert!(!report.is_fine());
-        let outcome = Outcome {
-            tally: Tally::default().into(),
+        let mut report = TourReport::new(|_| Ok(()));
+        report.record_stall(stall("iad-1", 200)).unwrap();
+        assert!(!report.has_passed());
+        let outcome = DemoLoadOutcome {
+            stats: DemoRequestStats::default().into(),
             ticks: vec![Err(anyhow!("reset"))],
             download: Err(anyhow!("short")),
         };
-        report.outcome(&outcome).unwrap();
+        report.record_outcome(&outcome).unwrap();
         let summary = report.summary();
         for line in [
             "1 broken downloads (of 1)",

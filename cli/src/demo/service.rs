@@ -8,9 +8,9 @@
 //! | `/ticks/N` | N numbers of 8 bytes, from 0 up, one every 2 ms |
 //! | `/echo` | what was sent |
 
-use super::content;
-use super::plan::SidecarPlan;
-use super::stall::TICK;
+use super::payload;
+use super::stall::TICK_INTERVAL;
+use super::topology::DemoSidecar;
 use anyhow::{Context, Result, anyhow};
 use axum::body::{Body, Bytes};
 use axum::extract::{ConnectInfo, Path, Query, State};
@@ -32,21 +32,21 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 /// How much of a download is made at once, in bytes.
-const PIECE: u64 = 64 * 1024;
+const CHUNK_BYTES: u64 = 64 * 1024;
 /// The longest that `/wait` waits, in milliseconds.
-const LONGEST_WAIT: u64 = 60_000;
+const MAX_WAIT_MS: u64 = 60_000;
 
 /// The running services.
 #[derive(Debug)]
-pub(super) struct Services {
-    addrs: BTreeMap<SidecarPlan, SocketAddr>,
+pub(super) struct DemoServices {
+    addrs: BTreeMap<DemoSidecar, SocketAddr>,
     stop: CancellationToken,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Services {
+impl DemoServices {
     /// Starts a service for each sidecar, on ports that the system chooses.
-    pub(super) fn start(sidecars: Vec<SidecarPlan>) -> Result<Self> {
+    pub(super) fn start(sidecars: Vec<DemoSidecar>) -> Result<Self> {
         let stop = CancellationToken::new();
         let token = stop.clone();
         let (bound, addrs) = std::sync::mpsc::sync_channel(1);
@@ -65,12 +65,12 @@ impl Services {
     }
 
     /// Where the service beside a sidecar listens.
-    pub(super) fn addr(&self, sidecar: SidecarPlan) -> Result<SocketAddr> {
+    pub(super) fn addr(&self, sidecar: DemoSidecar) -> Result<SocketAddr> {
         self.addrs.get(&sidecar).copied().with_context(|| format!("no service beside {}", sidecar.name()))
     }
 }
 
-impl Drop for Services {
+impl Drop for DemoServices {
     fn drop(&mut self) {
         self.stop.cancel();
         if let Some(thread) = self.thread.take() {
@@ -79,7 +79,7 @@ impl Drop for Services {
     }
 }
 
-async fn serve_all(sidecars: &[SidecarPlan]) -> std::io::Result<BTreeMap<SidecarPlan, SocketAddr>> {
+async fn serve_all(sidecars: &[DemoSidecar]) -> std::io::Result<BTreeMap<DemoSidecar, SocketAddr>> {
     let mut addrs = BTreeMap::new();
     for &sidecar in sidecars {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
@@ -94,7 +94,7 @@ async fn serve_all(sidecars: &[SidecarPlan]) -> std::io::Result<BTreeMap<Sidecar
     Ok(addrs)
 }
 
-fn router(sidecar: SidecarPlan) -> Router {
+fn router(sidecar: DemoSidecar) -> Router {
     Router::new()
         .route("/bytes/{count}", get(bytes))
         .route("/wait/{ms}", get(wait))
@@ -105,7 +105,7 @@ fn router(sidecar: SidecarPlan) -> Router {
 }
 
 async fn hello(
-    State(sidecar): State<SidecarPlan>,
+    State(sidecar): State<DemoSidecar>,
     ConnectInfo(caller): ConnectInfo<SocketAddr>,
     uri: Uri,
 ) -> String {
@@ -122,31 +122,31 @@ async fn echo(body: Bytes) -> Bytes {
 }
 
 async fn wait(Path(ms): Path<u64>) -> String {
-    sleep(Duration::from_millis(ms.min(LONGEST_WAIT))).await;
+    sleep(Duration::from_millis(ms.min(MAX_WAIT_MS))).await;
     ms.to_string()
 }
 
 /// How fast a download may be.
 #[derive(Debug, Deserialize)]
-struct Pace {
+struct DownloadParams {
     /// In bytes a second; as fast as it goes unless given.
     rate: Option<u64>,
 }
 
-async fn bytes(Path(count): Path<u64>, Query(pace): Query<Pace>) -> Response {
+async fn bytes(Path(count): Path<u64>, Query(params): Query<DownloadParams>) -> Response {
     let start = Instant::now();
-    let pieces = unfold(0, move |sent| async move {
-        let len = usize::try_from(PIECE.min(count - sent)).ok().filter(|len| *len > 0)?;
-        if let Some(rate) = pace.rate {
+    let chunks = unfold(0, move |sent| async move {
+        let len = usize::try_from(CHUNK_BYTES.min(count - sent)).ok().filter(|len| *len > 0)?;
+        if let Some(rate) = params.rate {
             sleep_until(start + due(sent, rate)).await;
         }
-        let mut piece = vec![0; len];
-        content::fill(sent, &mut piece);
+        let mut chunk = vec![0; len];
+        payload::fill(sent, &mut chunk);
         // a download that is late would have the thread to itself until it has caught up
         yield_now().await;
-        Some((Ok(Bytes::from(piece)), sent + len as u64))
+        Some((Ok(Bytes::from(chunk)), sent + len as u64))
     });
-    streamed(count, pieces)
+    streamed(count, chunks)
 }
 
 /// When the byte at `sent` is due, after the start.
@@ -160,53 +160,53 @@ async fn ticks(Path(count): Path<u64>) -> Response {
         if tick == count {
             return None;
         }
-        sleep(TICK).await;
+        sleep(TICK_INTERVAL).await;
         Some((Ok(Bytes::copy_from_slice(&tick.to_be_bytes())), tick + 1))
     });
     streamed(count.saturating_mul(8), ticks)
 }
 
 /// A body of this many bytes.
-fn streamed(length: u64, pieces: impl Stream<Item = Result<Bytes, Infallible>> + Send + 'static) -> Response {
+fn streamed(length: u64, chunks: impl Stream<Item = Result<Bytes, Infallible>> + Send + 'static) -> Response {
     let headers = HeaderMap::from_iter([(CONTENT_LENGTH, length.into())]);
-    (headers, Body::from_stream(pieces)).into_response()
+    (headers, Body::from_stream(chunks)).into_response()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::http::{self, Connection};
-    use super::super::plan;
+    use super::super::http_client::{self, DemoConnection};
+    use super::super::topology;
     use super::*;
     use std::sync::Arc;
 
-    fn services() -> (Services, SocketAddr) {
-        let services = Services::start(plan::sidecars()).unwrap();
-        let addr = services.addr(plan::sidecars()[2]).unwrap();
+    fn services() -> (DemoServices, SocketAddr) {
+        let services = DemoServices::start(topology::sidecars()).unwrap();
+        let addr = services.addr(topology::sidecars()[2]).unwrap();
         (services, addr)
     }
 
     #[tokio::test]
     async fn a_service_says_who_it_is() {
         let (_services, addr) = services();
-        let said = http::text(addr, "/some/path").await.unwrap();
+        let said = http_client::text(addr, "/some/path").await.unwrap();
         assert!(said.starts_with("hello from payments.shop in phx (us-phoenix-1, AD-1)\n"), "{said}");
         assert!(said.contains("endpoint payments-2, path /some/path, called from 127.0.0.1:"), "{said}");
-        assert_eq!(http::text(addr, "/wait/3").await.unwrap(), "3");
+        assert_eq!(http_client::text(addr, "/wait/3").await.unwrap(), "3");
     }
 
     #[tokio::test]
     async fn a_download_is_whole_and_can_be_checked() {
         let (_services, addr) = services();
-        let answer = http::get(addr, "/bytes/200001").await.unwrap();
+        let answer = http_client::get(addr, "/bytes/200001").await.unwrap();
         assert_eq!((answer.status, answer.body.len()), (200, 200_001));
-        assert_eq!(content::first_wrong(0, &answer.body), None);
-        assert_eq!(http::get(addr, "/bytes/0?rate=1").await.unwrap().body, b"");
+        assert_eq!(payload::first_mismatch(0, &answer.body), None);
+        assert_eq!(http_client::get(addr, "/bytes/0?rate=1").await.unwrap().body, b"");
     }
 
     #[tokio::test]
     async fn ticks_count_up() {
         let (_services, addr) = services();
-        let mut connection = Connection::open(addr).await.unwrap();
+        let mut connection = DemoConnection::open(addr).await.unwrap();
         let answer = connection.get("/ticks/20").await.unwrap();
         let numbers: Vec<_> =
             answer.body.chunks(8).map(|tick| u64::from_be_bytes(tick.try_into().unwrap())).collect();
@@ -229,7 +229,7 @@ mod tests {
                 count.fetch_add(len as u64, Relaxed);
             }
         });
-        let mut connection = Connection::open(addr).await.unwrap();
+        let mut connection = DemoConnection::open(addr).await.unwrap();
         let before = received.load(Relaxed);
         for _ in 0..ANSWERS {
             assert_eq!(connection.get("/wait/0").await.unwrap().body, b"0");
@@ -237,7 +237,7 @@ mod tests {
         let each = (received.load(Relaxed) - before) / ANSWERS;
         download.shutdown(std::net::Shutdown::Both).unwrap();
         reader.join().unwrap();
-        assert!(each < 50 * PIECE, "{each} bytes of the download came before each answer");
+        assert!(each < 50 * CHUNK_BYTES, "{each} bytes of the download came before each answer");
     }
 
     #[test]

@@ -3,32 +3,32 @@
 use std::time::Duration;
 
 /// For how long after a kill a gap is counted as its doing.
-pub(super) const WINDOW: Duration = Duration::from_secs(2);
+pub(super) const STALL_WINDOW: Duration = Duration::from_secs(2);
 
 /// The moments at which a stream gave something, since the load began, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Reads {
-    moments: Vec<Duration>,
+pub(super) struct ReadTimeline {
+    times: Vec<Duration>,
 }
 
-impl Reads {
+impl ReadTimeline {
     /// Notes that something was read.
-    pub(super) fn note(&mut self, at: Duration) {
-        self.moments.push(at);
+    pub(super) fn record(&mut self, at: Duration) {
+        self.times.push(at);
     }
 
     /// The longest time without anything that touches `from..to`, as far as it lies before `to`; nothing if nothing was read
     /// before `to`.
     pub(super) fn longest_gap(&self, from: Duration, to: Duration) -> Option<Duration> {
-        let ends = self.moments.iter().copied().skip(1).chain([to]);
-        let gaps = self.moments.iter().zip(ends).filter(|(start, end)| **start <= to && *end >= from);
+        let ends = self.times.iter().copied().skip(1).chain([to]);
+        let gaps = self.times.iter().zip(ends).filter(|(start, end)| **start <= to && *end >= from);
         gaps.map(|(start, end)| end.min(to).saturating_sub(*start)).max()
     }
 }
 
 /// What a kill did to the streams that were running.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Stall {
+pub(super) struct FailoverStall {
     /// What was killed.
     pub(super) killed: String,
     /// The longest gap of a stream that sends something every few milliseconds.
@@ -36,22 +36,31 @@ pub(super) struct Stall {
     /// The longest gap of the download.
     pub(super) download: Duration,
     /// The longest gap of either in the second before, when nothing was wrong.
-    pub(super) calm: Duration,
+    pub(super) baseline: Duration,
 }
 
-impl Stall {
+impl FailoverStall {
     /// What a kill at `at` did.
-    pub(super) fn of(killed: String, at: Duration, ticks: &[Reads], download: &Reads) -> Self {
-        let worst = |streams: &[&Reads], from, to| {
+    pub(super) fn measure(
+        killed: String,
+        at: Duration,
+        ticks: &[ReadTimeline],
+        download: &ReadTimeline,
+    ) -> Self {
+        let worst = |streams: &[&ReadTimeline], from, to| {
             streams.iter().filter_map(|reads| reads.longest_gap(from, to)).max().unwrap_or_default()
         };
         let ticking: Vec<_> = ticks.iter().collect();
         let all: Vec<_> = ticks.iter().chain([download]).collect();
         Self {
             killed,
-            ticks: worst(&ticking, at, at + WINDOW),
-            download: worst(&[download], at, at + WINDOW),
-            calm: worst(&all, at.saturating_sub(Duration::from_secs(1)), at.saturating_sub(TICK)),
+            ticks: worst(&ticking, at, at + STALL_WINDOW),
+            download: worst(&[download], at, at + STALL_WINDOW),
+            baseline: worst(
+                &all,
+                at.saturating_sub(Duration::from_secs(1)),
+                at.saturating_sub(TICK_INTERVAL),
+            ),
         }
     }
 
@@ -62,11 +71,11 @@ impl Stall {
 }
 
 /// How often a stream that measures gaps sends something.
-pub(super) const TICK: Duration = Duration::from_millis(2);
+pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The middle one; of an even number the upper.
-pub(super) fn median(stalls: &[Stall]) -> Option<Duration> {
-    let mut sorted: Vec<_> = stalls.iter().map(Stall::worst).collect();
+pub(super) fn median(stalls: &[FailoverStall]) -> Option<Duration> {
+    let mut sorted: Vec<_> = stalls.iter().map(FailoverStall::worst).collect();
     sorted.sort_unstable();
     sorted.get(sorted.len() / 2).copied()
 }
@@ -79,8 +88,8 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    fn reads(moments: &[u64]) -> Reads {
-        Reads { moments: moments.iter().map(|at| ms(*at)).collect() }
+    fn reads(times: &[u64]) -> ReadTimeline {
+        ReadTimeline { times: times.iter().map(|at| ms(*at)).collect() }
     }
 
     #[test]
@@ -118,14 +127,19 @@ mod tests {
             )
         };
         let ticks = [steady(2, 1..2), steady(2, 2001..2090), steady(2, 5000..5900)];
-        let stall = Stall::of("iad-1".into(), at, &ticks, &steady(20, 2010..2061));
-        assert_eq!((stall.ticks, stall.download, stall.calm), (ms(90), ms(80), ms(20)));
+        let stall = FailoverStall::measure("iad-1".into(), at, &ticks, &steady(20, 2010..2061));
+        assert_eq!((stall.ticks, stall.download, stall.baseline), (ms(90), ms(80), ms(20)));
         assert_eq!(stall.worst(), ms(90));
     }
 
     #[test]
     fn the_median_is_the_middle_one() {
-        let stall = |worst| Stall { killed: String::new(), ticks: ms(worst), download: ms(1), calm: ms(0) };
+        let stall = |worst| FailoverStall {
+            killed: String::new(),
+            ticks: ms(worst),
+            download: ms(1),
+            baseline: ms(0),
+        };
         assert_eq!(median(&[]), None);
         assert_eq!(median(&[stall(90), stall(10), stall(50)]), Some(ms(50)));
         assert_eq!(median(&[stall(10), stall(50)]), Some(ms(50)));

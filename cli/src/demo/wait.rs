@@ -5,26 +5,26 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// How long to wait between two looks.
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Why a condition does not hold.
 #[derive(Debug)]
-pub(super) enum Not {
+pub(super) enum UnmetCondition {
     /// It may hold soon; this was seen.
-    Yet(String),
+    Pending(String),
     /// It cannot hold any more.
-    Ever(String),
+    Impossible(String),
 }
 
-impl From<String> for Not {
+impl From<String> for UnmetCondition {
     fn from(seen: String) -> Self {
-        Self::Yet(seen)
+        Self::Pending(seen)
     }
 }
 
-impl From<anyhow::Error> for Not {
+impl From<anyhow::Error> for UnmetCondition {
     fn from(error: anyhow::Error) -> Self {
-        Self::Yet(format!("{error:#}"))
+        Self::Pending(format!("{error:#}"))
     }
 }
 
@@ -35,7 +35,7 @@ impl From<anyhow::Error> for Not {
 pub(super) async fn until<T>(
     what: &str,
     limit: Duration,
-    mut look: impl AsyncFnMut() -> Result<T, Not>,
+    mut look: impl AsyncFnMut() -> Result<T, UnmetCondition>,
 ) -> Result<(T, Duration)> {
     let start = Instant::now();
     let deadline = start + limit;
@@ -43,11 +43,11 @@ pub(super) async fn until<T>(
     loop {
         match timeout_at(deadline, look()).await {
             Ok(Ok(found)) => return Ok((found, start.elapsed())),
-            Ok(Err(Not::Yet(instead))) => seen = instead,
-            Ok(Err(Not::Ever(why))) => bail!("{what}: no: {why}"),
+            Ok(Err(UnmetCondition::Pending(instead))) => seen = instead,
+            Ok(Err(UnmetCondition::Impossible(why))) => bail!("{what}: no: {why}"),
             Err(_) => bail!("{what}: not within {limit:?}; last seen: {seen}"),
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
         if Instant::now() >= deadline {
             bail!("{what}: not within {limit:?}; last seen: {seen}");
         }
@@ -63,7 +63,7 @@ mod tests {
         let mut looks = 0;
         let found = until("three", Duration::from_secs(10), async || {
             looks += 1;
-            if looks == 3 { Ok(looks) } else { Err(Not::Yet(format!("{looks}"))) }
+            if looks == 3 { Ok(looks) } else { Err(UnmetCondition::Pending(format!("{looks}"))) }
         });
         assert_eq!(found.await.unwrap().0, 3);
     }
@@ -71,11 +71,15 @@ mod tests {
     #[tokio::test]
     async fn it_says_what_was_seen_instead() {
         let limit = Duration::from_millis(50);
-        let late = until::<()>("rain", limit, async || Err(Not::Yet("sun".into()))).await.unwrap_err();
+        let late = until::<()>("rain", limit, async || Err(UnmetCondition::Pending("sun".into())))
+            .await
+            .unwrap_err();
         assert_eq!(late.to_string(), "rain: not within 50ms; last seen: sun");
         let hung = until::<()>("rain", limit, std::future::pending).await.unwrap_err();
         assert_eq!(hung.to_string(), "rain: not within 50ms; last seen: nothing was seen");
-        let never = until::<()>("rain", limit, async || Err(Not::Ever("no sky".into()))).await.unwrap_err();
+        let never = until::<()>("rain", limit, async || Err(UnmetCondition::Impossible("no sky".into())))
+            .await
+            .unwrap_err();
         assert_eq!(never.to_string(), "rain: no: no sky");
     }
 }

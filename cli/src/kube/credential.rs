@@ -2,7 +2,7 @@
 
 use super::kubectl::Kubectl;
 use super::object::{items, text};
-use crate::failure::Failure;
+use crate::failure::CliError;
 use anyhow::{Context, Result};
 use causeway_gateway::context::ContextFile;
 use serde_json::Value;
@@ -15,11 +15,11 @@ const ROLES: [&str; 3] = ["admin", "operator", "viewer"];
 pub(super) fn read(kubectl: Kubectl<'_>, prefix: &str) -> Result<ContextFile> {
     let secrets = ROLES.map(|role| format!("{prefix}-{role}"));
     let [admin, operator, viewer] = &secrets;
-    let asked = kubectl.start(&["get", "secrets", admin, operator, viewer, "--output=json"]);
+    let command = kubectl.start(&["get", "secrets", admin, operator, viewer, "--output=json"]);
     // it prints those that it got, and then fails for the others
-    let output = asked.output().map_err(|error| kubectl.explain(&error, "no credential can be read"))?;
+    let output = command.output().map_err(|error| kubectl.explain(&error, "no credential can be read"))?;
     let found: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-    if let Some((name, encoded)) = best(&found, &secrets) {
+    if let Some((name, encoded)) = most_privileged(&found, &secrets) {
         let decoded = data_encoding::BASE64.decode(encoded.as_bytes());
         let decoded = decoded.with_context(|| format!("the Secret {name} cannot be read"))?;
         return Ok(ContextFile::parse(Path::new(name), &String::from_utf8_lossy(&decoded))?);
@@ -27,7 +27,7 @@ pub(super) fn read(kubectl: Kubectl<'_>, prefix: &str) -> Result<ContextFile> {
     let Kubectl { context, namespace } = kubectl;
     let what =
         format!("there is no credential for you in namespace {namespace} of Kubernetes context {context}");
-    let mut failure = Failure::new("credential-unreadable", what);
+    let mut failure = CliError::new("credential-unreadable", what);
     for line in String::from_utf8_lossy(&output.stderr).lines() {
         failure = failure.cause(line);
     }
@@ -38,7 +38,7 @@ pub(super) fn read(kubectl: Kubectl<'_>, prefix: &str) -> Result<ContextFile> {
 }
 
 /// The first of `secrets` that is among those `found`, with the context that it has.
-fn best<'a>(found: &'a Value, secrets: &'a [String]) -> Option<(&'a str, &'a str)> {
+fn most_privileged<'a>(found: &'a Value, secrets: &'a [String]) -> Option<(&'a str, &'a str)> {
     secrets.iter().find_map(|name| {
         let secret = items(found, "/items").find(|secret| text(secret, "/metadata/name") == name)?;
         Some((name.as_str(), text(secret, "/data/context"))).filter(|(_, context)| !context.is_empty())
@@ -62,8 +62,8 @@ mod tests {
         };
         let list = |items: &[Value]| json!({ "apiVersion": "v1", "kind": "List", "items": items });
         let both = list(&[secret("viewer", "dg=="), secret("operator", "bw==")]);
-        assert_eq!(best(&both, &secrets), Some(("mesh-causeway-operator", "bw==")));
-        assert_eq!(best(&list(&[secret("viewer", "")]), &secrets), None, "it is not written yet");
-        assert_eq!(best(&json!(null), &secrets), None);
+        assert_eq!(most_privileged(&both, &secrets), Some(("mesh-causeway-operator", "bw==")));
+        assert_eq!(most_privileged(&list(&[secret("viewer", "")]), &secrets), None, "it is not written yet");
+        assert_eq!(most_privileged(&json!(null), &secrets), None);
     }
 }

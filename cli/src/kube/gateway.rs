@@ -1,19 +1,20 @@
 //! The pods of the gateways: which one to speak with, and by which prefix the installation names its objects.
 
 use super::kubectl::Kubectl;
-use super::object::{items, statuses, text};
-use crate::failure::Failure;
+use super::object::{container_statuses, items, text};
+use crate::failure::CliError;
 use anyhow::Result;
 use serde_json::Value;
 
 /// Selects all pods of an installation.
-pub(crate) const INSTALLATION: &str = "--selector=app.kubernetes.io/part-of=causeway";
+pub(crate) const INSTALLATION_SELECTOR: &str = "--selector=app.kubernetes.io/part-of=causeway";
 /// Selects those of its gateways. Pods of older charts lack the second label, and are known by their names.
-const GATEWAYS: &str = "--selector=app.kubernetes.io/part-of=causeway,app.kubernetes.io/component=gateway";
+const GATEWAY_SELECTOR: &str =
+    "--selector=app.kubernetes.io/part-of=causeway,app.kubernetes.io/component=gateway";
 
 /// The pod of a gateway.
 #[derive(Clone, Debug)]
-pub(crate) struct GatewayPod {
+pub(crate) struct KubectlGatewayPod {
     /// Its name: `PREFIX-gateway-N`.
     pub(crate) name: String,
     /// How the names of all objects of its installation begin.
@@ -22,17 +23,17 @@ pub(crate) struct GatewayPod {
     object: Value,
 }
 
-impl GatewayPod {
+impl KubectlGatewayPod {
     /// A gateway that works, if there is one; else one that runs.
     pub(crate) fn find(kubectl: Kubectl<'_>) -> Result<Self> {
         let list = |selector: &str| kubectl.list(&["pods", selector]).objects();
-        let pods =
-            list(GATEWAYS).and_then(|pods| if pods.is_empty() { list(INSTALLATION) } else { Ok(pods) });
-        let pods = pods.map_err(|error| kubectl.explain(&error, unreachable(kubectl)))?;
-        choose(&pods).ok_or_else(|| none_runs(kubectl, &pods).into())
+        let pods = list(GATEWAY_SELECTOR)
+            .and_then(|pods| if pods.is_empty() { list(INSTALLATION_SELECTOR) } else { Ok(pods) });
+        let pods = pods.map_err(|error| kubectl.explain(&error, unreachable_message(kubectl)))?;
+        choose(&pods).ok_or_else(|| no_gateway_error(kubectl, &pods).into())
     }
 
-    fn read(pod: &Value) -> Option<Self> {
+    fn from_pod(pod: &Value) -> Option<Self> {
         let name = text(pod, "/metadata/name");
         let (set, ordinal) = name.rsplit_once('-')?;
         ordinal.parse::<u32>().ok()?;
@@ -48,16 +49,17 @@ impl GatewayPod {
 
     /// How little it can be relied on; `None` if it does not run.
     fn rank(&self) -> Option<u8> {
-        let status = statuses(&self.object).find(|status| status["name"] == "gateway")?;
+        let status = container_statuses(&self.object).find(|status| status["name"] == "gateway")?;
         status.pointer("/state/running")?;
-        let is_ending = !text(&self.object, "/metadata/deletionTimestamp").is_empty();
-        Some(if is_ending { 2 } else { u8::from(status["ready"] != true) })
+        let is_terminating = !text(&self.object, "/metadata/deletionTimestamp").is_empty();
+        Some(if is_terminating { 2 } else { u8::from(status["ready"] != true) })
     }
 }
 
 /// The gateway to speak with. Of several installations in one namespace it is always of the first.
-fn choose(pods: &[Value]) -> Option<GatewayPod> {
-    let running = pods.iter().filter_map(GatewayPod::read).filter_map(|pod| Some((pod.rank()?, pod)));
+fn choose(pods: &[Value]) -> Option<KubectlGatewayPod> {
+    let running =
+        pods.iter().filter_map(KubectlGatewayPod::from_pod).filter_map(|pod| Some((pod.rank()?, pod)));
     let best = running.min_by(|(rank, pod), (other_rank, other)| {
         (&pod.prefix, rank, &pod.name).cmp(&(&other.prefix, other_rank, &other.name))
     });
@@ -65,16 +67,16 @@ fn choose(pods: &[Value]) -> Option<GatewayPod> {
 }
 
 /// What is wrong when `kubectl` leads to no gateway.
-pub(super) fn unreachable(Kubectl { context, namespace }: Kubectl<'_>) -> String {
+pub(super) fn unreachable_message(Kubectl { context, namespace }: Kubectl<'_>) -> String {
     format!("no gateway can be reached in namespace {namespace} of Kubernetes context {context}")
 }
 
-fn none_runs(kubectl: Kubectl<'_>, pods: &[Value]) -> Failure {
-    let failure = Failure::new("kubernetes-unreachable", unreachable(kubectl));
-    let Some(pod) = pods.iter().find_map(GatewayPod::read) else {
+fn no_gateway_error(kubectl: Kubectl<'_>, pods: &[Value]) -> CliError {
+    let failure = CliError::new("kubernetes-unreachable", unreachable_message(kubectl));
+    let Some(pod) = pods.iter().find_map(KubectlGatewayPod::from_pod) else {
         return failure.cause("there is none").fix(format!(
             "give --kube-namespace if Causeway is installed in another one: kubectl --context {} get pods \
-             --all-namespaces {INSTALLATION}",
+             --all-namespaces {INSTALLATION_SELECTOR}",
             kubectl.context
         ));
     };
@@ -139,12 +141,12 @@ mod tests {
         assert_eq!(chosen(&ending[..1]).unwrap().0, "causeway-gateway-0");
         assert_eq!(chosen(&waiting), None);
         let kubectl = Kubectl { context: "phx", namespace: "causeway-system" };
-        let failure = none_runs(kubectl, &waiting);
+        let failure = no_gateway_error(kubectl, &waiting);
         assert_eq!(
             failure.fixes,
             ["kubectl --context phx -n causeway-system describe pod causeway-gateway-1"]
         );
-        assert!(none_runs(kubectl, &[]).fixes[0].contains("--kube-namespace"));
+        assert!(no_gateway_error(kubectl, &[]).fixes[0].contains("--kube-namespace"));
     }
 
     #[test]

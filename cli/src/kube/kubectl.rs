@@ -1,6 +1,6 @@
 //! `kubectl` as a program that runs: what it is asked, what it answers, and why it did not.
 
-use crate::failure::Failure;
+use crate::failure::CliError;
 use serde_json::Value;
 use std::fmt;
 use std::io::{ErrorKind, Write as _};
@@ -32,12 +32,12 @@ pub(crate) enum KubectlError {
     Failed(String),
     /// It wrote no JSON.
     #[error("the answer of kubectl cannot be read: {0}")]
-    Unreadable(serde_json::Error),
+    InvalidJson(serde_json::Error),
 }
 
 /// A `kubectl` whose answer is not needed yet, so that several run at once.
 #[derive(Debug)]
-pub(crate) struct Running(Result<Child, KubectlError>);
+pub(crate) struct KubectlProcess(Result<Child, KubectlError>);
 
 /// As a person types it.
 impl fmt::Display for Kubectl<'_> {
@@ -48,7 +48,7 @@ impl fmt::Display for Kubectl<'_> {
 
 impl<'a> Kubectl<'a> {
     /// The same for another namespace.
-    pub(crate) fn within<'b>(self, namespace: &'b str) -> Kubectl<'b>
+    pub(crate) fn in_namespace<'b>(self, namespace: &'b str) -> Kubectl<'b>
     where
         'a: 'b,
     {
@@ -71,52 +71,52 @@ impl<'a> Kubectl<'a> {
     }
 
     /// Begins a command.
-    pub(crate) fn start(self, arguments: &[&str]) -> Running {
-        Running(self.spawn(arguments, Stdio::null()))
+    pub(crate) fn start(self, arguments: &[&str]) -> KubectlProcess {
+        KubectlProcess(self.spawn(arguments, Stdio::null()))
     }
 
     /// Begins a command that reads `input`.
-    pub(crate) fn feed(self, arguments: &[&str], input: &str) -> Running {
+    pub(crate) fn start_with_input(self, arguments: &[&str], input: &str) -> KubectlProcess {
         let mut child = match self.spawn(arguments, Stdio::piped()) {
             Ok(child) => child,
-            Err(error) => return Running(Err(error)),
+            Err(error) => return KubectlProcess(Err(error)),
         };
         if let Some(mut stdin) = child.stdin.take() {
             // if it ends before it has read everything, it says why
             let _ = stdin.write_all(input.as_bytes());
         }
-        Running(Ok(child))
+        KubectlProcess(Ok(child))
     }
 
     /// Begins to list objects.
-    pub(crate) fn list(self, arguments: &[&str]) -> Running {
+    pub(crate) fn list(self, arguments: &[&str]) -> KubectlProcess {
         self.start(&[&["get"][..], arguments, &["--output=json"]].concat())
     }
 
     /// What is reported when `what` is the case because of `error`.
-    pub(crate) fn explain(self, error: &KubectlError, what: impl Into<String>) -> Failure {
-        let said = match error {
+    pub(crate) fn explain(self, error: &KubectlError, what: impl Into<String>) -> CliError {
+        let stderr = match error {
             KubectlError::Missing => {
-                return Failure::new("kubectl-missing", error.to_string())
+                return CliError::new("kubectl-missing", error.to_string())
                     .fix("install kubectl, or use a context file of the cluster with --context");
             }
-            KubectlError::NotStarted(_) | KubectlError::Unreadable(_) => {
-                return Failure::new("kubectl-failed", what).cause(error.to_string());
+            KubectlError::NotStarted(_) | KubectlError::InvalidJson(_) => {
+                return CliError::new("kubectl-failed", what).cause(error.to_string());
             }
-            KubectlError::Failed(said) => said,
+            KubectlError::Failed(stderr) => stderr,
         };
         let fix = if error.is_forbidden() {
             format!("ask for a Role of {} whose name ends with -viewer, -operator or -admin", self.namespace)
-        } else if UNKNOWN_CONTEXT.iter().any(|words| said.contains(words)) {
+        } else if UNKNOWN_CONTEXT.iter().any(|words| stderr.contains(words)) {
             "`kubectl config get-contexts` lists the contexts that there are".to_owned()
         } else {
             format!("make this work first: {self} get pods")
         };
-        Failure::new("kubernetes-unreachable", what).cause(said.as_str()).fix(fix)
+        CliError::new("kubernetes-unreachable", what).cause(stderr.as_str()).fix(fix)
     }
 }
 
-impl Running {
+impl KubectlProcess {
     /// What it wrote, whether it failed or not.
     pub(super) fn output(self) -> Result<Output, KubectlError> {
         self.0?.wait_with_output().map_err(KubectlError::NotStarted)
@@ -133,7 +133,7 @@ impl Running {
 
     /// The object that it printed.
     pub(crate) fn object(self) -> Result<Value, KubectlError> {
-        serde_json::from_str(&self.text()?).map_err(KubectlError::Unreadable)
+        serde_json::from_str(&self.text()?).map_err(KubectlError::InvalidJson)
     }
 
     /// The objects of the list that it printed.
@@ -146,7 +146,7 @@ impl Running {
 impl KubectlError {
     /// Whether the user has not the permission.
     pub(crate) fn is_forbidden(&self) -> bool {
-        matches!(self, Self::Failed(said) if said.contains(" is forbidden: User "))
+        matches!(self, Self::Failed(stderr) if stderr.contains(" is forbidden: User "))
     }
 }
 
@@ -157,14 +157,14 @@ mod tests {
     #[test]
     fn a_command_is_shown_as_it_is_typed() {
         let kubectl = Kubectl { context: "phx", namespace: "causeway-system" };
-        assert_eq!(kubectl.within("shop").to_string(), "kubectl --context phx -n shop");
+        assert_eq!(kubectl.in_namespace("shop").to_string(), "kubectl --context phx -n shop");
     }
 
     #[test]
     fn what_kubectl_says_becomes_a_failure_with_a_remedy() {
         let kubectl = Kubectl { context: "phx", namespace: "causeway-system" };
         let fix = |error: &KubectlError| kubectl.explain(error, "x").fixes.join("; ");
-        let failed = |said: &str| KubectlError::Failed(said.to_owned());
+        let failed = |stderr: &str| KubectlError::Failed(stderr.to_owned());
         let forbidden = failed(
             "Error from server (Forbidden): pods is forbidden: User \"ana\" cannot list resource \"pods\" in \
              API group \"\" in the namespace \"causeway-system\"",

@@ -20,7 +20,7 @@ pub(crate) fn label<'a>(object: &'a Value, name: &str) -> &'a str {
 }
 
 /// What a pod says of its containers, init containers first.
-pub(crate) fn statuses(pod: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn container_statuses(pod: &Value) -> impl Iterator<Item = &Value> {
     items(pod, "/status/initContainerStatuses").chain(items(pod, "/status/containerStatuses"))
 }
 
@@ -43,7 +43,7 @@ mod tests {
     fn what_is_not_there_is_empty() {
         for object in [json!(null), json!({ "metadata": 1, "status": [] }), json!([])] {
             assert_eq!((text(&object, "/metadata/name"), label(&object, "app")), ("", ""));
-            assert!(statuses(&object).next().is_none() && condition(&object, "Ready").is_none());
+            assert!(container_statuses(&object).next().is_none() && condition(&object, "Ready").is_none());
             assert_eq!(timestamp(&object, "/metadata/creationTimestamp"), None);
         }
     }
@@ -60,7 +60,7 @@ mod tests {
         });
         assert_eq!(label(&pod, "a.b/app"), "web");
         assert_eq!(condition(&pod, "Ready").unwrap()["status"], "False");
-        let names: Vec<&str> = statuses(&pod).map(|status| text(status, "/name")).collect();
+        let names: Vec<&str> = container_statuses(&pod).map(|status| text(status, "/name")).collect();
         assert_eq!(names, ["causeway", "app"]);
         assert_eq!(timestamp(&pod, "/metadata/creationTimestamp").unwrap().unix_timestamp(), 1_767_225_610);
     }

@@ -6,15 +6,15 @@ use comfy_table::{ColumnConstraint, ContentArrangement, Table as Grid, Width};
 use std::fmt;
 
 /// The space between columns.
-const GAP: u16 = 2;
+const COLUMN_GAP: u16 = 2;
 
 /// A table that is being filled.
 #[derive(Debug)]
-pub(crate) struct Table {
+pub(crate) struct TextTable {
     grid: Grid,
 }
 
-impl Table {
+impl TextTable {
     /// A table with these columns.
     pub(crate) fn new<const N: usize>(header: [&'static str; N]) -> Self {
         Self::with_header(header)
@@ -22,7 +22,7 @@ impl Table {
 
     /// A table with columns whose number is known late.
     pub(crate) fn with_header(header: impl IntoIterator<Item = &'static str>) -> Self {
-        let mut table = Self::headless();
+        let mut table = Self::without_header();
         table.grid.set_header(header);
         table
     }
@@ -33,12 +33,12 @@ impl Table {
         widths.resize(widths.len().max(own.len()), 0);
         for ((width, own), column) in widths.iter_mut().zip(own).zip(self.grid.column_iter_mut()) {
             *width = own.max(*width);
-            column.set_constraint(ColumnConstraint::Absolute(Width::Fixed(*width + GAP)));
+            column.set_constraint(ColumnConstraint::Absolute(Width::Fixed(*width + COLUMN_GAP)));
         }
     }
 
     /// A table of names and values: facts about one thing.
-    pub(crate) fn headless() -> Self {
+    pub(crate) fn without_header() -> Self {
         let mut grid = Grid::new();
         // never wrapped: a row is a line
         grid.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
@@ -57,16 +57,16 @@ impl Table {
     }
 
     /// Adds a fact to a table without header.
-    pub(crate) fn fact(&mut self, name: &str, value: impl Into<String>) {
+    pub(crate) fn field(&mut self, name: &str, value: impl Into<String>) {
         self.row([name.to_owned(), value.into()]);
     }
 }
 
-impl fmt::Display for Table {
+impl fmt::Display for TextTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut grid = self.grid.clone();
         for column in grid.column_iter_mut() {
-            column.set_padding((0, GAP));
+            column.set_padding((0, COLUMN_GAP));
         }
         for (index, line) in grid.lines().enumerate() {
             if index > 0 {
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn columns_line_up_and_nothing_trails() {
-        let mut table = Table::new(["NAME", "PORTS", "STALE"]);
+        let mut table = TextTable::new(["NAME", "PORTS", "STALE"]);
         table.row(["payments.shop".into(), "80/http,81/tcp".into(), String::new()]);
         table.row(["a.b".into(), String::new(), "12s".into()]);
         let expected = "\
@@ -97,13 +97,13 @@ a.b            -               12s";
     #[test]
     fn portions_line_up() {
         let mut widths = Vec::new();
-        let mut first = Table::new(["NAME", "PORTS", "STALE"]);
+        let mut first = TextTable::new(["NAME", "PORTS", "STALE"]);
         first.row(["payments.shop".into(), "80/http".into(), "1".into()]);
         first.align(&mut widths);
-        let mut second = Table::headless();
+        let mut second = TextTable::without_header();
         second.row(["a.b".into(), "80/http,81/tcp".into(), String::new()]);
         second.align(&mut widths);
-        let mut third = Table::headless();
+        let mut third = TextTable::without_header();
         third.row(["c.d".into(), "1".into(), "2".into()]);
         third.align(&mut widths);
         let expected = "\
@@ -116,9 +116,9 @@ c.d            1               2";
 
     #[test]
     fn a_row_is_a_line_without_control_characters() {
-        let mut table = Table::headless();
-        table.fact("cause", "one\ntwo\u{1b}[2J");
-        table.fact("much longer", "x".repeat(300));
+        let mut table = TextTable::without_header();
+        table.field("cause", "one\ntwo\u{1b}[2J");
+        table.field("much longer", "x".repeat(300));
         let text = table.to_string();
         assert_eq!(text.lines().count(), 2, "{text}");
         assert_eq!(text.lines().next(), Some("cause        one two?[2J"));
@@ -126,6 +126,6 @@ c.d            1               2";
 
     #[test]
     fn a_table_without_rows_has_its_header() {
-        assert_eq!(Table::new(["A", "B"]).to_string(), "A  B");
+        assert_eq!(TextTable::new(["A", "B"]).to_string(), "A  B");
     }
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The last second that RFC 3339 has a form for: the end of the year 9999.
-const LAST: u64 = 253_402_300_799;
+const MAX_TIMESTAMP: u64 = 253_402_300_799;
 
 /// A dash for what is empty.
 pub(crate) fn or_dash(text: String) -> String {
@@ -47,7 +47,7 @@ pub(crate) fn rtt(microseconds: Option<u32>) -> String {
 
 /// A time in seconds since 1970, as RFC 3339 has it.
 pub(crate) fn instant(seconds: u64) -> String {
-    let time = UNIX_EPOCH + Duration::from_secs(seconds.min(LAST));
+    let time = UNIX_EPOCH + Duration::from_secs(seconds.min(MAX_TIMESTAMP));
     humantime::format_rfc3339_seconds(time).to_string()
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn instant(seconds: u64) -> String {
 pub(crate) fn relative(seconds: u64, now: SystemTime) -> String {
     let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let gap = |from: u64, to: u64| duration(to - from);
-    let seconds = seconds.min(LAST);
+    let seconds = seconds.min(MAX_TIMESTAMP);
     let distance = if seconds >= now {
         format!("in {}", gap(now, seconds))
     } else {

@@ -1,15 +1,15 @@
 //! `causeway gateway`.
 
-use super::{refused, to_toml};
+use super::{config_error, to_toml};
 use crate::output;
 use anyhow::Result;
-use causeway_gateway::config::{Advertise, Audience, GatewayConfig, GatewayOptions, load};
+use causeway_gateway::config::{AdvertiseScope, AdvertisedAddr, GatewayConfig, GatewayOptions, load};
 use causeway_runtime::ConfigDuration;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use toml::{Table, Value};
 
-const AFTER: &str = "\
+const AFTER_HELP: &str = "\
 Every flag is also a key of the file, without the dashes; a flag wins. All mistakes of both are reported at once.
 
 The first start of a cluster's first gateway makes the cluster: its trust domain, its root certificate, its registry, and a CLI \
@@ -36,7 +36,7 @@ Examples:
 The token of a further gateway: `causeway token create --role gateway > gateway.token`";
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = AFTER)]
+#[command(after_help = AFTER_HELP)]
 pub(crate) struct Args {
     /// A TOML file with the same keys
     #[arg(long, value_name = "FILE")]
@@ -122,9 +122,10 @@ pub(crate) struct Args {
 impl Args {
     pub(crate) fn run(self) -> Result<ExitCode> {
         let (file, check) = (self.config.clone(), self.check);
-        let config = load(file.as_deref(), self.options()).map_err(|errors| refused("gateway", &errors))?;
+        let config =
+            load(file.as_deref(), self.options()).map_err(|errors| config_error("gateway", &errors))?;
         if check {
-            output::say(&to_toml(effective(&config)?)?)?;
+            output::print(&to_toml(effective_config(&config)?)?)?;
         } else {
             causeway_gateway::run(config)?;
         }
@@ -160,7 +161,7 @@ impl Args {
 }
 
 /// The keys that would give this configuration, the join token masked.
-fn effective(config: &GatewayConfig) -> Result<Table> {
+fn effective_config(config: &GatewayConfig) -> Result<Table> {
     let mut table = Table::new();
     let mut put = |key: &str, value: Option<String>| {
         if let Some(value) = value {
@@ -187,7 +188,7 @@ fn effective(config: &GatewayConfig) -> Result<Table> {
     put("log-format", Some(config.log_format.to_string()));
     let strings = |values: Vec<String>| Value::Array(values.into_iter().map(Value::String).collect());
     table.insert("listen".into(), strings(config.listen.iter().map(ToString::to_string).collect()));
-    table.insert("advertise".into(), strings(config.advertise.iter().map(advertised).collect()));
+    table.insert("advertise".into(), strings(config.advertise.iter().map(format_advertise).collect()));
     table.insert("admin-name".into(), strings(config.admin_names.iter().map(ToString::to_string).collect()));
     if let Some(id) = config.cluster_id {
         table.insert("cluster-id".into(), Value::Integer(id.get().into()));
@@ -200,11 +201,11 @@ fn effective(config: &GatewayConfig) -> Result<Table> {
     Ok(table)
 }
 
-fn advertised(advertise: &Advertise) -> String {
-    match advertise.audience {
-        Audience::Everybody => advertise.addr.to_string(),
-        Audience::Cluster => format!("cluster={}", advertise.addr),
-        Audience::Link => format!("link={}", advertise.addr),
+fn format_advertise(advertise: &AdvertisedAddr) -> String {
+    match advertise.scope {
+        AdvertiseScope::All => advertise.addr.to_string(),
+        AdvertiseScope::Cluster => format!("cluster={}", advertise.addr),
+        AdvertiseScope::Link => format!("link={}", advertise.addr),
     }
 }
 
@@ -231,12 +232,12 @@ mod tests {
     #[test]
     fn flags_become_a_configuration_that_can_be_read_back() {
         let config = load(None, args(FLAGS).options()).unwrap();
-        let shown = to_toml(effective(&config).unwrap()).unwrap();
+        let shown = to_toml(effective_config(&config).unwrap()).unwrap();
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("gateway.toml");
         std::fs::write(&path, &shown).unwrap();
         let again = load(Some(&path), GatewayOptions::default()).unwrap();
-        assert_eq!(to_toml(effective(&again).unwrap()).unwrap(), shown);
+        assert_eq!(to_toml(effective_config(&again).unwrap()).unwrap(), shown);
         for line in [
             "advertise = [\"cluster=10.0.0.1:7443\", \"gw.example.org:7443\"]",
             "admin-name = [\"gw1.example.org\", \"10.0.0.1:443\"]",
@@ -250,7 +251,7 @@ mod tests {
     #[test]
     fn every_wrong_flag_is_reported_at_once() {
         let errors = load(None, args("--cluster IAD --listen here --drain soon").options()).unwrap_err();
-        let failure = refused("gateway", &errors);
+        let failure = config_error("gateway", &errors);
         for part in ["IAD", "here", "soon", "region", "zone", "data-dir"] {
             assert!(failure.causes.iter().any(|cause| cause.contains(part)), "{part}: {failure:?}");
         }

@@ -1,30 +1,30 @@
 //! `causeway sidecar`.
 
-mod agent;
 mod capture;
+mod node_agent;
 mod settings;
 mod wait;
 
-use super::{refused, to_toml};
+use super::{config_error, to_toml};
 use crate::output;
-use crate::value::{plain, socket_addr};
+use crate::value_parsers::{socket_addr, with_hint};
 use anyhow::Result;
 use causeway_runtime::{ConfigDuration, LogFormat, Secret};
 use causeway_sidecar::{
-    CaptureFlags, CaptureMode, HealthSpec, JoinWith, ListenSpec, Outside, ServeSpec, SidecarConfig,
+    CaptureFlags, CaptureMode, HealthSpec, JoinWith, ListenSpec, OutsidePolicy, ServeSpec, SidecarConfig,
     SidecarOptions,
 };
-use causeway_wire::token::ClusterPin;
-use settings::Settings;
+use causeway_wire::join_token::ClusterPin;
+use settings::SettingArgs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-const PORT: &str = "write a port from 1 to 65535";
-const WEIGHT: &str = "write a whole number from 1 to 1000";
-const IP: &str = "write an IP address without a port, for example 127.0.0.6 or ::1";
+const PORT_HINT: &str = "write a port from 1 to 65535";
+const WEIGHT_HINT: &str = "write a whole number from 1 to 1000";
+const IP_HINT: &str = "write an IP address without a port, for example 127.0.0.6 or ::1";
 
-const AFTER: &str = "\
+const AFTER_HELP: &str = "\
 Every flag is also a key of the file, without the dashes, and the other way round; a flag wins. The keys of tables have a dot: \
 --limits.max-connections is max-connections in [limits]. Only [[health]] says more of a check than --health does. All mistakes are \
 reported at once, and --check prints every setting with its value.
@@ -44,10 +44,10 @@ Examples:
   causeway sidecar --config /etc/causeway/sidecar-web.toml --check";
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = AFTER, args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
+#[command(after_help = AFTER_HELP, args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    verb: Option<Verb>,
+    verb: Option<Command>,
 
     /// A TOML file with the same keys
     #[arg(long, value_name = "FILE")]
@@ -96,12 +96,12 @@ pub(crate) struct Args {
     #[arg(long, value_name = "MEANS", help_heading = "Capture")]
     capture: Option<CaptureMode>,
     /// The port on loopback that the rules of --capture redirect lead to [default: 15001]
-    #[arg(long, value_name = "PORT", help_heading = "Capture", value_parser = plain::<u16>(PORT))]
+    #[arg(long, value_name = "PORT", help_heading = "Capture", value_parser = with_hint::<u16>(PORT_HINT))]
     outbound_port: Option<u16>,
     /// What becomes of TCP connections to destinations outside the mesh, with --capture redirect: pass or refuse. UDP to there is not
     /// captured, and passes [default: pass]
     #[arg(long, value_name = "POLICY", help_heading = "Capture")]
-    outside: Option<Outside>,
+    outside: Option<OutsidePolicy>,
     /// Where names are answered; may be given many times [default: loopback, port 15053 for redirect and 53 for vip]
     #[arg(long, value_name = "IP:PORT", help_heading = "Capture", value_parser = socket_addr)]
     dns_listen: Vec<SocketAddr>,
@@ -129,13 +129,13 @@ pub(crate) struct Args {
     #[arg(long, value_name = "ZONE", help_heading = "Settings")]
     zone: Option<String>,
     /// The workload's share of the load among endpoints of its service, 1 to 1000 [default: 100]
-    #[arg(long, value_name = "N", help_heading = "Settings", value_parser = plain::<u16>(WEIGHT))]
+    #[arg(long, value_name = "N", help_heading = "Settings", value_parser = with_hint::<u16>(WEIGHT_HINT))]
     weight: Option<u16>,
     /// How long connections may finish at the end, at most 1h [default: 15s]
     #[arg(long, value_name = "DURATION", help_heading = "Settings")]
     drain: Option<ConfigDuration>,
     /// The address that the application sees as the peer; never 127.0.0.1, which applications trust [default: 127.0.0.6]
-    #[arg(long, value_name = "IP", help_heading = "Settings", value_parser = plain::<IpAddr>(IP))]
+    #[arg(long, value_name = "IP", help_heading = "Settings", value_parser = with_hint::<IpAddr>(IP_HINT))]
     delivery_source: Option<IpAddr>,
     /// What is logged, such as info or warn,causeway_sidecar=debug [default: $CAUSEWAY_LOG, else $RUST_LOG, else info]
     #[arg(long, value_name = "FILTER", help_heading = "Settings")]
@@ -145,30 +145,30 @@ pub(crate) struct Args {
     log_format: Option<LogFormat>,
 
     #[command(flatten)]
-    settings: Settings,
+    settings: SettingArgs,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum Verb {
-    Init(Box<capture::Init>),
-    Wait(wait::Wait),
-    Cleanup(capture::Cleanup),
+enum Command {
+    Init(Box<capture::SidecarInitArgs>),
+    Wait(wait::SidecarWaitArgs),
+    Cleanup(capture::SidecarCleanupArgs),
 }
 
 impl Args {
     pub(crate) fn run(mut self) -> Result<ExitCode> {
         match self.verb.take() {
-            Some(Verb::Init(init)) => return init.run(),
-            Some(Verb::Wait(wait)) => return wait.run(),
-            Some(Verb::Cleanup(cleanup)) => return cleanup.run(),
+            Some(Command::Init(init)) => return init.run(),
+            Some(Command::Wait(wait)) => return wait.run(),
+            Some(Command::Cleanup(cleanup)) => return cleanup.run(),
             None => {}
         }
         let (file, check) = (self.config.clone(), self.check);
         let loaded = SidecarConfig::load(file.as_deref(), self.options());
-        let config = loaded.map_err(|errors| refused("sidecar", &errors))?;
+        let config = loaded.map_err(|errors| config_error("sidecar", &errors))?;
         if check {
-            causeway_sidecar::check_files(&config).map_err(|errors| refused("sidecar", &errors))?;
-            output::say(&to_toml(toml::Table::try_from(&config)?)?)?;
+            causeway_sidecar::check_files(&config).map_err(|errors| config_error("sidecar", &errors))?;
+            output::print(&to_toml(toml::Table::try_from(&config)?)?)?;
         } else {
             causeway_sidecar::run(config)?;
         }

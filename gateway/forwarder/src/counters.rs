@@ -67,13 +67,13 @@ reasons! {
 }
 
 /// The number of reasons.
-pub(super) const REASONS: usize = DropReason::ALL.len();
+pub(super) const DROP_REASON_COUNT: usize = DropReason::ALL.len();
 
 /// One thread's counters, or those of what the gateway itself sends through other clusters. A thread adds to its own, once a batch;
 /// anyone may read.
 #[derive(Debug, Default)]
 #[repr(align(128))]
-pub struct Counters {
+pub struct ForwarderCounters {
     /// Packets received.
     pub packets_in: AtomicU64,
     /// Bytes received.
@@ -93,12 +93,12 @@ pub struct Counters {
     /// Probes sent.
     pub probes_sent: AtomicU64,
     /// Packets not forwarded, by reason.
-    pub drops: [AtomicU64; REASONS],
+    pub drops: [AtomicU64; DROP_REASON_COUNT],
 }
 
 /// What one batch adds to the counters.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct BatchCounters {
     pub(super) packets_in: u64,
     pub(super) bytes_in: u64,
     pub(super) packets_out: u64,
@@ -108,16 +108,16 @@ pub(super) struct Tally {
     pub(super) relayed: u64,
     pub(super) probes_answered: u64,
     pub(super) probes_sent: u64,
-    drops: [u64; REASONS],
+    drops: [u64; DROP_REASON_COUNT],
 }
 
-impl Tally {
-    pub(super) fn drop(&mut self, reason: DropReason, packets: u64) {
+impl BatchCounters {
+    pub(super) fn record_drop(&mut self, reason: DropReason, packets: u64) {
         self.drops[reason as usize] += packets;
     }
 
     /// Moves everything to `counters`.
-    pub(super) fn pour(&mut self, counters: &Counters) {
+    pub(super) fn flush_to(&mut self, counters: &ForwarderCounters) {
         let pairs = [
             (&counters.packets_in, &mut self.packets_in),
             (&counters.bytes_in, &mut self.bytes_in),
@@ -129,9 +129,9 @@ impl Tally {
             (&counters.probes_answered, &mut self.probes_answered),
             (&counters.probes_sent, &mut self.probes_sent),
         ];
-        for (shared, mine) in pairs.into_iter().chain(counters.drops.iter().zip(&mut self.drops)) {
-            if *mine > 0 {
-                shared.fetch_add(std::mem::take(mine), Relaxed);
+        for (shared, local) in pairs.into_iter().chain(counters.drops.iter().zip(&mut self.drops)) {
+            if *local > 0 {
+                shared.fetch_add(std::mem::take(local), Relaxed);
             }
         }
     }
@@ -139,7 +139,7 @@ impl Tally {
 
 /// The sum over all threads at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
+pub struct ForwarderTotals {
     /// Packets received.
     pub packets_in: u64,
     /// Bytes received.
@@ -159,12 +159,12 @@ pub struct Totals {
     /// Probes sent.
     pub probes_sent: u64,
     /// Packets not forwarded, by reason, in the order of [`DropReason::ALL`].
-    pub drops: [u64; REASONS],
+    pub drops: [u64; DROP_REASON_COUNT],
 }
 
-impl Totals {
+impl ForwarderTotals {
     /// The sum of `threads`.
-    pub fn of<'a>(threads: impl IntoIterator<Item = &'a Counters>) -> Self {
+    pub fn sum<'a>(threads: impl IntoIterator<Item = &'a ForwarderCounters>) -> Self {
         let mut sum = Self::default();
         for c in threads {
             sum.packets_in += c.packets_in.load(Relaxed);
@@ -190,7 +190,7 @@ impl Totals {
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct ReasonLabel {
+struct DropReasonLabel {
     reason: &'static str,
 }
 
@@ -238,7 +238,7 @@ impl prometheus_client::collector::Collector for ForwarderCollector {
             MetricType::Counter,
         )?;
         for &reason in DropReason::ALL {
-            let label = ReasonLabel { reason: reason.reason() };
+            let label = DropReasonLabel { reason: reason.reason() };
             ConstCounter::new(totals.dropped(reason)).encode(family.encode_family(&label)?)?;
         }
         let admitted = i64::try_from(self.0.admitted_workloads()).unwrap_or(i64::MAX);

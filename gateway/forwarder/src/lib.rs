@@ -5,54 +5,57 @@
 //! picture (`tables`) that others replace; nothing on the packet path takes a lock or allocates. Packets to a cluster that answers
 //! directly are passed on as they are; those that go through other clusters travel in envelopes (`envelope`).
 
-mod arena;
+mod admission;
 mod counters;
-mod envelope;
-mod exit;
+mod envelope_arena;
+mod path_selection;
 mod probing;
 mod route;
-mod sharded;
+mod sharded_map;
 mod source;
-mod sources;
 mod tables;
-mod target;
+mod transit;
+mod transit_sender;
 mod worker;
 
-pub use counters::{Counters, DropReason, ForwarderCollector, Totals};
-pub use source::{Class, SourceLimits};
-pub use tables::{Beside, Inputs, LinkRoute, Links, ServiceRoute, Services, Siblings, TransitRoutes};
+pub use counters::{DropReason, ForwarderCollector, ForwarderCounters, ForwarderTotals};
+pub use source::{SourceClass, SourceLimits};
+pub use tables::{
+    ForwarderInputs, LinkRoute, LinkRouteMap, ServiceTargetMap, ServiceTargets, SiblingAddrs,
+    SiblingReachability, TransitRoutes,
+};
 
 use causeway_model::{ClusterId, NodeId, WorkloadId};
 use causeway_runtime::{BindError, Tasks, bind_error};
 use causeway_transport::forward::ForwardSocket;
-use causeway_transport::gateway::{OwnPackets, transit_cluster};
-use exit::Exit;
-use source::Strangers;
+use causeway_transport::gateway::{LocalPacketQueue, transit_cluster};
+use path_selection::{ForwardTarget, LinkSockets};
+use source::UnknownSourceLimiter;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use tables::{Fixed, Tables};
-use target::{LinkSockets, Target};
+use tables::{ForwarderParams, ForwardingTables};
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
-use worker::Worker;
+use transit_sender::TransitSender;
+use worker::ForwarderWorker;
 
 /// The most listening addresses of one gateway.
 pub const MAX_LISTENERS: usize = 4;
 /// The most forwarder threads.
 pub const MAX_THREADS: usize = 32;
 /// A source that said nothing for this long is forgotten, in milliseconds; a sidecar probes at least twice a second.
-const FORGET_MS: u64 = 3_000;
+const SOURCE_EXPIRY_MS: u64 = 3_000;
 /// One that said nothing for this long is in doubt, in milliseconds: two probes were missed. What goes there takes another way, if there is one,
 /// early enough for the retransmission that follows 1.6 s of silence.
-const DOUBT_MS: u64 = 1_200;
+const SOURCE_SUSPECT_MS: u64 = 1_200;
 /// How often silent sources are looked for.
-const SWEEP_EVERY: Duration = Duration::from_millis(250);
+const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 /// Changes of the tables within this time are published together.
-const PUBLISH_EVERY: Duration = Duration::from_millis(2);
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(2);
 /// The most source addresses admitted at a time.
 const MAX_ADMITTED: usize = 200_000;
 /// The most source ports admitted of one other gateway.
@@ -69,28 +72,28 @@ pub struct ForwarderConfig {
     pub limits: SourceLimits,
 }
 
-enum Event {
-    Admit { addr: SocketAddr, class: Class, listener: usize },
+enum AdmissionEvent {
+    Admit { addr: SocketAddr, class: SourceClass, listener: usize },
 }
 
-struct Shared {
-    fixed: Fixed,
+struct ForwarderShared {
+    params: ForwarderParams,
     started: Instant,
-    tables: arc_swap::ArcSwap<Tables>,
-    inputs: Mutex<Inputs>,
+    tables: arc_swap::ArcSwap<ForwardingTables>,
+    inputs: Mutex<ForwarderInputs>,
     dirty: Notify,
-    strangers: Strangers,
+    unknown_sources: UnknownSourceLimiter,
     cookie_secret: [u8; 32],
-    events: mpsc::Sender<Event>,
+    events: mpsc::Sender<AdmissionEvent>,
     /// One for each thread, and one for what the gateway itself sends through other clusters.
-    counters: Vec<Arc<Counters>>,
+    counters: Vec<Arc<ForwarderCounters>>,
     receive_errors: AtomicU64,
     receive_failing: AtomicBool,
     admitted: AtomicU64,
-    sockets: Sockets,
+    sockets: ForwarderSocketInfo,
 }
 
-impl Shared {
+impl ForwarderShared {
     fn nanos(&self, now: Instant) -> u64 {
         u64::try_from(now.saturating_duration_since(self.started).as_nanos()).unwrap_or(u64::MAX)
     }
@@ -99,12 +102,12 @@ impl Shared {
         self.nanos(now) / 1_000_000
     }
 
-    fn inputs(&self) -> MutexGuard<'_, Inputs> {
+    fn inputs(&self) -> MutexGuard<'_, ForwarderInputs> {
         self.inputs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Says once that a socket fails, and counts the rest.
-    fn receive_failed(&self, error: &io::Error) {
+    fn record_receive_error(&self, error: &io::Error) {
         self.receive_errors.fetch_add(1, Relaxed);
         if !self.receive_failing.swap(true, Relaxed) {
             tracing::error!(%error, "the overlay socket fails to receive");
@@ -116,13 +119,13 @@ impl Shared {
 pub struct BoundForwarder {
     listeners: Vec<Vec<ForwardSocket>>,
     links: LinkSockets,
-    own: OwnPackets,
+    control_io: LocalPacketQueue,
     limits: SourceLimits,
 }
 
 /// What the sockets of a forwarder are like.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sockets {
+pub struct ForwarderSocketInfo {
     /// Where packets are taken.
     pub listen: Vec<SocketAddr>,
     /// The smallest receive buffer that the system granted, in bytes as it counts them: twice what is usable.
@@ -134,12 +137,12 @@ pub struct Sockets {
 /// A running forwarder.
 #[derive(Clone)]
 pub struct Forwarder {
-    shared: Arc<Shared>,
+    shared: Arc<ForwarderShared>,
 }
 
 impl std::fmt::Debug for Forwarder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Forwarder({} threads)", self.shared.fixed.ports)
+        write!(f, "Forwarder({} threads)", self.shared.params.ports)
     }
 }
 
@@ -152,17 +155,17 @@ impl BoundForwarder {
         let mut links: Vec<Vec<Arc<ForwardSocket>>> = (0..threads).map(|_| Vec::new()).collect();
         for &addr in config.listen.iter().take(MAX_LISTENERS) {
             let failed = |error| bind_error("overlay port (UDP)", "--listen", addr, error);
-            for (own, socket) in
+            for (control_io, socket) in
                 listeners.iter_mut().zip(ForwardSocket::bind_group(addr, threads).map_err(failed)?)
             {
-                own.push(socket);
+                control_io.push(socket);
             }
-            for own in &mut links {
-                own.push(Arc::new(ForwardSocket::bind_any_port(addr.ip()).map_err(failed)?));
+            for control_io in &mut links {
+                control_io.push(Arc::new(ForwardSocket::bind_any_port(addr.ip()).map_err(failed)?));
             }
         }
         let links = LinkSockets { sockets: links };
-        Ok(Self { listeners, links, own: OwnPackets::new(), limits: config.limits })
+        Ok(Self { listeners, links, control_io: LocalPacketQueue::new(), limits: config.limits })
     }
 
     /// Where it listens.
@@ -171,16 +174,16 @@ impl BoundForwarder {
     }
 
     /// What the gateway's own endpoint needs: its packets, and sockets to send from.
-    pub fn own(&self) -> io::Result<(OwnPackets, Vec<ForwardSocket>)> {
+    pub fn control_io(&self) -> io::Result<(LocalPacketQueue, Vec<ForwardSocket>)> {
         let sockets = self.listeners[0].iter().map(ForwardSocket::try_clone).collect::<io::Result<_>>()?;
-        Ok((self.own.clone(), sockets))
+        Ok((self.control_io.clone(), sockets))
     }
 
-    fn sockets(&self) -> Sockets {
+    fn sockets(&self) -> ForwarderSocketInfo {
         let links = self.links.sockets.iter().flatten().map(AsRef::as_ref);
         let all = self.listeners.iter().flatten().chain(links);
         let granted: Vec<(usize, usize)> = all.filter_map(|socket| socket.buffer_sizes().ok()).collect();
-        Sockets {
+        ForwarderSocketInfo {
             listen: self.local_addrs(),
             receive_buffer: granted.iter().map(|sizes| sizes.0).min().unwrap_or(0),
             send_buffer: granted.iter().map(|sizes| sizes.1).min().unwrap_or(0),
@@ -197,15 +200,15 @@ impl BoundForwarder {
     ) -> io::Result<Forwarder> {
         let ports = self.listeners.len();
         let sockets = self.sockets();
-        let fixed = Fixed { cluster, node, ports, limits: self.limits };
+        let params = ForwarderParams { cluster, node, ports, limits: self.limits };
         let (events, admissions) = mpsc::channel(4096);
         let seed = u64::from_be_bytes(std::array::from_fn(|i| cookie_secret[i]));
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ForwarderShared {
             started: Instant::now(),
-            tables: arc_swap::ArcSwap::from_pointee(Tables::empty(&fixed)),
-            inputs: Mutex::new(Inputs::new(&fixed)),
+            tables: arc_swap::ArcSwap::from_pointee(ForwardingTables::empty(&params)),
+            inputs: Mutex::new(ForwarderInputs::new(&params)),
             dirty: Notify::new(),
-            strangers: Strangers::new(seed, &fixed.limits),
+            unknown_sources: UnknownSourceLimiter::new(seed, &params.limits),
             cookie_secret,
             events,
             counters: (0..=ports).map(|_| Arc::default()).collect(),
@@ -213,30 +216,32 @@ impl BoundForwarder {
             receive_failing: AtomicBool::new(false),
             admitted: AtomicU64::new(0),
             sockets,
-            fixed,
+            params,
         });
         let links = Arc::new(self.links);
-        self.own.leave_by(Arc::new(Exit { shared: shared.clone(), links: links.clone() }));
+        self.control_io
+            .set_transit_exit(Arc::new(TransitSender { shared: shared.clone(), links: links.clone() }));
         for (index, listeners) in self.listeners.into_iter().enumerate() {
-            let worker = Worker {
+            let worker = ForwarderWorker {
                 index,
                 shared: shared.clone(),
                 listeners,
                 links: links.clone(),
-                own: self.own.clone(),
+                own: self.control_io.clone(),
                 counters: shared.counters[index].clone(),
             };
             tasks.spawn_critical_thread(format!("forwarder-{index}"), move |stop| worker.run(&stop))?;
         }
         let forwarder = Forwarder { shared };
-        tasks.spawn_critical("forwarder-tables", forwarder.clone().keep_tables(admissions, tasks.token()));
+        tasks
+            .spawn_critical("forwarder-tables", forwarder.clone().maintain_tables(admissions, tasks.token()));
         Ok(forwarder)
     }
 }
 
 impl Forwarder {
     /// Changes what the tables are built from; the change is in effect within a few milliseconds.
-    pub fn update(&self, change: impl FnOnce(&mut Inputs)) {
+    pub fn update(&self, change: impl FnOnce(&mut ForwarderInputs)) {
         change(&mut self.shared.inputs());
         self.shared.dirty.notify_one();
     }
@@ -247,29 +252,29 @@ impl Forwarder {
         let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
         let addr = Some(addr).filter(|addr| transit_cluster(*addr).is_none());
         if let Some(addr) = addr {
-            self.update(|inputs| inputs.sources.hold(addr));
+            self.update(|inputs| inputs.sources.add_control(addr));
         }
         ControlAdmission { forwarder: self.clone(), addr }
     }
 
     /// Forgets a workload at once: its packets are dropped, and it must probe anew.
-    pub fn forget(&self, workload: WorkloadId) {
-        self.update(|inputs| inputs.sources.forget(workload));
+    pub fn remove_workload(&self, workload: WorkloadId) {
+        self.update(|inputs| inputs.sources.remove_workload(workload));
     }
 
     /// The workloads that were heard from in the last `within`, and when.
-    pub fn heard(&self, within: Duration) -> Vec<(WorkloadId, Instant)> {
+    pub fn recently_seen(&self, within: Duration) -> Vec<(WorkloadId, Instant)> {
         let now = Instant::now();
         let (now_ms, tables) = (self.shared.millis(now), self.shared.tables.load());
-        let heard = tables.workloads.iter().filter_map(|(&workload, source)| {
+        let recently_seen = tables.workloads.iter().filter_map(|(&workload, source)| {
             let ago = Duration::from_millis(now_ms.saturating_sub(source.last_seen_ms.load(Relaxed)));
             Some((workload, now.checked_sub(ago)?)).filter(|_| ago <= within)
         });
-        heard.collect()
+        recently_seen.collect()
     }
 
     /// What its sockets are like.
-    pub fn sockets(&self) -> &Sockets {
+    pub fn sockets(&self) -> &ForwarderSocketInfo {
         &self.shared.sockets
     }
 
@@ -284,13 +289,13 @@ impl Forwarder {
     }
 
     /// The counters of all threads, added up.
-    pub fn totals(&self) -> Totals {
-        Totals::of(self.shared.counters.iter().map(AsRef::as_ref))
+    pub fn totals(&self) -> ForwarderTotals {
+        ForwarderTotals::sum(self.shared.counters.iter().map(AsRef::as_ref))
     }
 
     /// Whether the tables that the threads read are those of the registry.
     pub fn has_tables(&self) -> bool {
-        self.shared.tables.load().filled
+        self.shared.tables.load().populated
     }
 
     /// Receive calls that failed.
@@ -309,10 +314,10 @@ impl Forwarder {
     pub fn paths(&self) -> Vec<PathStatus> {
         let tables = self.shared.tables.load();
         let gateways = tables.targets.chunk_by(|a, b| a.class == b.class);
-        let used = |targets: &[Arc<Target>]| {
-            let answers = targets.iter().find(|target| target.is_alive());
-            let answers = answers.or_else(|| targets.iter().find(|target| target.is_draining()));
-            answers.or(targets.first()).map(|target| PathStatus::of(target))
+        let used = |targets: &[Arc<ForwardTarget>]| {
+            let responding = targets.iter().find(|target| target.is_alive());
+            let responding = responding.or_else(|| targets.iter().find(|target| target.is_draining()));
+            responding.or(targets.first()).map(|target| PathStatus::from_target(target))
         };
         gateways.filter_map(used).collect()
     }
@@ -328,24 +333,24 @@ impl Forwarder {
     }
 
     /// Which gateways of this cluster are taken to reach which linked one.
-    pub fn beside(&self) -> Beside {
-        Beside::clone(&self.shared.inputs().beside)
+    pub fn sibling_reachability(&self) -> SiblingReachability {
+        SiblingReachability::clone(&self.shared.inputs().via_siblings)
     }
 
     /// Every gateway of linked clusters that has an address, and whether it answers.
-    pub fn answers(&self) -> BTreeMap<(ClusterId, NodeId), bool> {
+    pub fn reachability(&self) -> BTreeMap<(ClusterId, NodeId), bool> {
         let tables = self.shared.tables.load();
-        let mut answers = BTreeMap::new();
+        let mut reachability = BTreeMap::new();
         for target in &tables.targets {
             if let Some(cluster) = target.cluster() {
-                *answers.entry((cluster, target.node())).or_default() |= target.is_alive();
+                *reachability.entry((cluster, target.node())).or_default() |= target.is_alive();
             }
         }
-        answers
+        reachability
     }
 
-    async fn keep_tables(self, mut admissions: mpsc::Receiver<Event>, stop: CancellationToken) {
-        let mut sweep = tokio::time::interval(SWEEP_EVERY);
+    async fn maintain_tables(self, mut admissions: mpsc::Receiver<AdmissionEvent>, stop: CancellationToken) {
+        let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
         loop {
             tokio::select! {
                 event = admissions.recv() => match event {
@@ -360,7 +365,7 @@ impl Forwarder {
                         }
                     }
                     self.publish();
-                    tokio::time::sleep(PUBLISH_EVERY).await;
+                    tokio::time::sleep(PUBLISH_INTERVAL).await;
                 }
                 _ = sweep.tick() => self.sweep(),
                 () = stop.cancelled() => return,
@@ -368,7 +373,7 @@ impl Forwarder {
         }
     }
 
-    fn admit(&self, Event::Admit { addr, class, listener }: Event) {
+    fn admit(&self, AdmissionEvent::Admit { addr, class, listener }: AdmissionEvent) {
         let now_ms = self.shared.millis(Instant::now());
         self.shared.inputs().admit(addr, class, listener, now_ms);
         self.shared.dirty.notify_one();
@@ -376,9 +381,9 @@ impl Forwarder {
 
     fn sweep(&self) {
         let now_ms = self.shared.millis(Instant::now());
-        let Some(since_ms) = now_ms.checked_sub(DOUBT_MS) else { return };
-        self.shared.inputs().sources.doubt(since_ms);
-        let Some(since_ms) = now_ms.checked_sub(FORGET_MS) else { return };
+        let Some(since_ms) = now_ms.checked_sub(SOURCE_SUSPECT_MS) else { return };
+        self.shared.inputs().sources.mark_suspect(since_ms);
+        let Some(since_ms) = now_ms.checked_sub(SOURCE_EXPIRY_MS) else { return };
         if self.shared.inputs().sources.expire(since_ms) {
             self.shared.dirty.notify_one();
         }
@@ -386,7 +391,7 @@ impl Forwarder {
 
     fn publish(&self) {
         let old = self.shared.tables.load_full();
-        let tables = Tables::build(&self.shared.fixed, &self.shared.inputs(), Some(&old));
+        let tables = ForwardingTables::build(&self.shared.params, &self.shared.inputs(), Some(&old));
         self.shared.admitted.store(tables.workloads.len() as u64, Relaxed);
         self.shared.tables.store(Arc::new(tables));
     }
@@ -402,7 +407,7 @@ pub struct ControlAdmission {
 impl Drop for ControlAdmission {
     fn drop(&mut self) {
         if let Some(addr) = self.addr {
-            self.forwarder.update(|inputs| inputs.sources.release(addr));
+            self.forwarder.update(|inputs| inputs.sources.remove_control(addr));
         }
     }
 }
@@ -428,7 +433,7 @@ pub struct PathStatus {
 }
 
 impl PathStatus {
-    fn of(target: &Target) -> Self {
+    fn from_target(target: &ForwardTarget) -> Self {
         let alive = target.ports.iter().filter(|port| port.alive.load(Relaxed));
         let draining = target.ports.iter().filter(|port| port.draining.load(Relaxed));
         let srtt = target.ports.iter().map(|port| port.srtt_us.load(Relaxed)).filter(|&us| us > 0).min();
@@ -460,7 +465,11 @@ mod tests {
         let cluster = ClusterId::new(7).unwrap();
         let forwarder = bound.start(cluster, NodeId(1), [7; 32], &tasks).unwrap();
         let addr = SocketAddr::from(([127, 0, 0, 1], 9));
-        forwarder.admit(Event::Admit { addr, class: Class::Workload(WorkloadId(5)), listener: 0 });
+        forwarder.admit(AdmissionEvent::Admit {
+            addr,
+            class: SourceClass::Workload(WorkloadId(5)),
+            listener: 0,
+        });
         let spoke = Instant::now();
         let deadline = spoke + Duration::from_secs(20);
         let mut asked = 0;
@@ -468,13 +477,13 @@ mod tests {
         while asked < 5 || spoke.elapsed() < Duration::from_millis(100) {
             assert!(Instant::now() < deadline, "the tables were not published");
             tokio::time::sleep(Duration::from_millis(10)).await;
-            for (workload, at) in forwarder.heard(Duration::from_secs(60)) {
+            for (workload, at) in forwarder.recently_seen(Duration::from_secs(60)) {
                 assert_eq!(workload, WorkloadId(5));
                 assert!(at <= spoke + Duration::from_millis(2), "{:?} too late", at - spoke);
                 asked += 1;
             }
         }
-        assert!(forwarder.heard(Duration::from_millis(50)).is_empty());
+        assert!(forwarder.recently_seen(Duration::from_millis(50)).is_empty());
         tasks.shutdown(Duration::from_secs(5)).await.unwrap();
     }
 }

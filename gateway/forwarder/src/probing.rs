@@ -3,14 +3,14 @@
 //! Each forwarder thread probes every other gateway from its own source port, and decides for that port alone whether the
 //! path lives: no thread waits for another.
 
-use super::counters::{DropReason, Tally};
-use super::source::Class;
-use super::tables::Tables;
-use super::target::{IN_USE_MS, LinkSockets, Target};
+use super::counters::{BatchCounters, DropReason};
+use super::path_selection::{ForwardTarget, IN_USE_MS, LinkSockets};
+use super::source::SourceClass;
+use super::tables::ForwardingTables;
 use causeway_model::{NodeId, WorkloadId};
-use causeway_transport::path::{PathState, ProbeTiming};
+use causeway_transport::path_liveness::{PathState, ProbeTiming};
 use causeway_wire::mac_tag;
-use causeway_wire::probe::{self, Answer, PROBE_LEN, Probe, ProbeScope, ResponderState};
+use causeway_wire::probe::{self, PROBE_LEN, Probe, ProbeReply, ProbeScope, ResponderState};
 use rustc_hash::FxHashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,25 +18,25 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// What a checked probe says.
-pub(super) struct Checked {
+pub(super) struct VerifiedProbe {
     /// The answer to send.
-    pub(super) answer: [u8; PROBE_LEN],
+    pub(super) reply: [u8; PROBE_LEN],
     /// Who sent it.
-    pub(super) class: Class,
+    pub(super) class: SourceClass,
     /// Whether it echoed the cookie: its source address is its own.
-    pub(super) echoed: bool,
+    pub(super) cookie_echoed: bool,
     /// Whether it says that it does not hear this gateway.
-    pub(super) deaf: bool,
+    pub(super) misses_replies: bool,
 }
 
 /// Checks a probe from `from`; `None` when it is malformed, of nobody known, or its tag is wrong.
-pub(super) fn check(
-    tables: &Tables,
+pub(super) fn verify_probe(
+    tables: &ForwardingTables,
     cookie_secret: &[u8; 32],
     datagram: &[u8; PROBE_LEN],
     from: SocketAddr,
     interval_ms: u32,
-) -> Option<Checked> {
+) -> Option<VerifiedProbe> {
     let probe = Probe::decode(datagram)?;
     let (class, key) = sender(tables, &probe)?;
     if !probe::verify(datagram, &key) {
@@ -45,26 +45,39 @@ pub(super) fn check(
     let cookie = cookie(cookie_secret, from, &probe);
     let state =
         if tables.ready && !tables.draining { ResponderState::Ready } else { ResponderState::NotReady };
-    let answer =
-        Answer { scope: probe.scope, state, interval_ms, responder: tables.node.0, seq: probe.seq, cookie };
-    Some(Checked { answer: answer.encode(&key), class, echoed: probe.cookie == cookie, deaf: probe.deaf })
+    let answer = ProbeReply {
+        scope: probe.scope,
+        state,
+        interval_ms,
+        responder: tables.node.0,
+        seq: probe.seq,
+        cookie,
+    };
+    Some(VerifiedProbe {
+        reply: answer.encode(&key),
+        class,
+        cookie_echoed: probe.cookie == cookie,
+        misses_replies: probe.replies_lost,
+    })
 }
 
-fn sender(tables: &Tables, probe: &Probe) -> Option<(Class, [u8; 32])> {
+fn sender(tables: &ForwardingTables, probe: &Probe) -> Option<(SourceClass, [u8; 32])> {
     match probe.scope {
         ProbeScope::Workload if probe.cluster == tables.cluster => {
             let workload = WorkloadId(probe.sender);
             let key = probe::workload_key(tables.probe_key(probe.epoch_bits)?, workload);
-            Some((Class::Workload(workload), key))
+            Some((SourceClass::Workload(workload), key))
         }
         ProbeScope::Sibling if probe.cluster == tables.cluster => {
             let node = NodeId(probe.sender);
-            Some((Class::Sibling(node), probe::gateway_key(tables.probe_key(probe.epoch_bits)?, node)))
+            Some((SourceClass::Sibling(node), probe::gateway_key(tables.probe_key(probe.epoch_bits)?, node)))
         }
         ProbeScope::Link => {
             let (cluster, node) = (probe.cluster, NodeId(probe.sender));
             let (key, nodes) = tables.link_keys.get(&cluster)?;
-            nodes.contains(&node).then(|| (Class::Link(cluster, node), probe::link_key(key, cluster, node)))
+            nodes
+                .contains(&node)
+                .then(|| (SourceClass::Link(cluster, node), probe::link_key(key, cluster, node)))
         }
         _ => None,
     }
@@ -89,52 +102,57 @@ fn cookie(secret: &[u8; 32], from: SocketAddr, probe: &Probe) -> [u8; 16] {
 }
 
 /// How often probes are answered, and the interval that is asked for so that they stay under 5 % of a core.
-pub(super) struct Pace {
+pub(super) struct ProbeThrottle {
     window_start_ms: u64,
-    answered: u64,
-    asked_ms: u64,
+    replies: u64,
+    requested_interval_ms: u64,
 }
 
-impl Pace {
+impl ProbeThrottle {
     /// Answers a second that cost 5 % of a core, at 3 microseconds each.
-    const LIMIT: u64 = 16_000;
-    const FAST_MS: u64 = 20;
-    const SLOW_MS: u64 = 500;
+    const MAX_REPLIES_PER_SECOND: u64 = 16_000;
+    const MIN_INTERVAL_MS: u64 = 20;
+    const MAX_INTERVAL_MS: u64 = 500;
 
     pub(super) fn new() -> Self {
-        Self { window_start_ms: 0, answered: 0, asked_ms: Self::FAST_MS }
+        Self { window_start_ms: 0, replies: 0, requested_interval_ms: Self::MIN_INTERVAL_MS }
     }
 
     /// The interval to ask for, in milliseconds; 0 when the sender may choose.
     pub(super) fn interval(&self) -> u32 {
-        if self.asked_ms <= Self::FAST_MS { 0 } else { u32::try_from(self.asked_ms).unwrap_or(0) }
+        if self.requested_interval_ms <= Self::MIN_INTERVAL_MS {
+            0
+        } else {
+            u32::try_from(self.requested_interval_ms).unwrap_or(0)
+        }
     }
 
     /// Counts an answer to a probe whose sender is known and at its own address: nobody else can slow the others down.
-    pub(super) fn count(&mut self, now_ms: u64) {
-        self.answered += 1;
+    pub(super) fn record_reply(&mut self, now_ms: u64) {
+        self.replies += 1;
         let elapsed = now_ms.saturating_sub(self.window_start_ms);
         if elapsed >= 1000 {
-            let rate = self.answered * 1000 / elapsed;
-            self.asked_ms = (self.asked_ms * rate / Self::LIMIT).clamp(Self::FAST_MS, Self::SLOW_MS);
-            (self.window_start_ms, self.answered) = (now_ms, 0);
+            let rate = self.replies * 1000 / elapsed;
+            self.requested_interval_ms = (self.requested_interval_ms * rate / Self::MAX_REPLIES_PER_SECOND)
+                .clamp(Self::MIN_INTERVAL_MS, Self::MAX_INTERVAL_MS);
+            (self.window_start_ms, self.replies) = (now_ms, 0);
         }
     }
 }
 
 /// One thread's probes to other gateways.
-pub(super) struct Probing {
+pub(super) struct GatewayProber {
     port: usize,
-    states: FxHashMap<(Class, SocketAddr), (Arc<Target>, PathState)>,
+    states: FxHashMap<(SourceClass, SocketAddr), (Arc<ForwardTarget>, PathState)>,
 }
 
-impl Probing {
+impl GatewayProber {
     pub(super) fn new(port: usize) -> Self {
         Self { port, states: FxHashMap::default() }
     }
 
     /// Follows a change of the tables.
-    pub(super) fn follow(&mut self, tables: &Tables) {
+    pub(super) fn sync_targets(&mut self, tables: &ForwardingTables) {
         self.states.retain(|_, (target, _)| tables.targets.iter().any(|t| Arc::ptr_eq(t, target)));
         for target in &tables.targets {
             let fresh = || (target.clone(), PathState::new(ProbeTiming::default()));
@@ -145,21 +163,21 @@ impl Probing {
     /// Sends the probes that are due and counts those that were missed; returns when to call again.
     pub(super) fn run(
         &mut self,
-        tables: &Tables,
+        tables: &ForwardingTables,
         links: &LinkSockets,
         now: Instant,
         now_ms: u64,
-        tally: &mut Tally,
+        counts: &mut BatchCounters,
     ) -> Duration {
         let mut wait = Duration::from_millis(50);
         for (target, state) in self.states.values_mut() {
             let Some(path) = target.ports.get(self.port) else { continue };
             state.on_timeout(now);
-            path.note(state);
+            path.update(state);
             path.missed.store(state.missed(), Relaxed);
             let in_use = now_ms.saturating_sub(path.last_sent_ms.load(Relaxed)) < IN_USE_MS;
             if let Some(seq) = state.poll_probe(now, in_use) {
-                tally.probes_sent += 1;
+                counts.probes_sent += 1;
                 send_probe(tables, links, target, self.port, seq, state.cookie(), in_use);
             }
             let due = state.next_due(in_use).into_iter().chain(state.next_timeout()).min();
@@ -171,20 +189,20 @@ impl Probing {
     }
 
     /// Takes an answer that arrived on this thread's source port.
-    pub(super) fn on_answer(
+    pub(super) fn on_reply(
         &mut self,
         now: Instant,
         from: SocketAddr,
         datagram: &[u8; PROBE_LEN],
     ) -> Result<(), DropReason> {
-        let answer = Answer::decode(datagram).ok_or(DropReason::BadProbe)?;
-        let from_target = |(target, _): &&mut (Arc<Target>, PathState)| {
+        let answer = ProbeReply::decode(datagram).ok_or(DropReason::BadProbe)?;
+        let from_target = |(target, _): &&mut (Arc<ForwardTarget>, PathState)| {
             target.addr == from && target.node().0 == answer.responder && probe::verify(datagram, &target.key)
         };
         let (target, state) = self.states.values_mut().find(from_target).ok_or(DropReason::BadProbe)?;
         let _ = state.on_answer(now, answer.seq, answer.state, answer.interval_ms, answer.cookie);
         if let Some(path) = target.ports.get(self.port) {
-            path.note(state);
+            path.update(state);
             let srtt = state.srtt().map_or(0, |srtt| u32::try_from(srtt.as_micros()).unwrap_or(u32::MAX));
             path.srtt_us.store(srtt, Relaxed);
         }
@@ -193,9 +211,9 @@ impl Probing {
 }
 
 fn send_probe(
-    tables: &Tables,
+    tables: &ForwardingTables,
     links: &LinkSockets,
-    target: &Target,
+    target: &ForwardTarget,
     port: usize,
     seq: u64,
     cookie: [u8; 16],
@@ -203,8 +221,16 @@ fn send_probe(
 ) {
     let scope = if target.cluster().is_some() { ProbeScope::Link } else { ProbeScope::Sibling };
     let (cluster, sender) = (tables.cluster, tables.node.0);
-    let probe =
-        Probe { scope, epoch_bits: target.epoch_bits, cluster, sender, seq, cookie, in_use, deaf: false };
+    let probe = Probe {
+        scope,
+        epoch_bits: target.epoch_bits,
+        cluster,
+        sender,
+        seq,
+        cookie,
+        in_use,
+        replies_lost: false,
+    };
     let socket = links.family(target.addr).and_then(|family| links.sockets.get(port)?.get(family));
     if let Some(socket) = socket {
         // a probe that cannot be sent is a probe that is not answered
@@ -219,15 +245,16 @@ mod tests {
     #[test]
     fn a_linked_cluster_may_probe_as_its_known_gateways_only() {
         use super::super::source::SourceLimits;
-        use super::super::tables::{Fixed, Inputs, LinkRoute};
+        use super::super::tables::{ForwarderInputs, ForwarderParams, LinkRoute};
         use causeway_model::ClusterId;
         let [own, peer] = [1, 2].map(|id| ClusterId::new(id).unwrap());
-        let fixed = Fixed { cluster: own, node: NodeId(1), ports: 1, limits: SourceLimits::default() };
-        let mut inputs = Inputs::new(&fixed);
+        let fixed =
+            ForwarderParams { cluster: own, node: NodeId(1), ports: 1, limits: SourceLimits::default() };
+        let mut inputs = ForwarderInputs::new(&fixed);
         let nodes = [NodeId(7)].into_iter().collect();
         let link = LinkRoute { key: [5; 32], gateways: Vec::new(), nodes };
         inputs.set_gateways([(peer, link)].into_iter().collect(), FxHashMap::default());
-        let tables = Tables::build(&fixed, &inputs, None);
+        let tables = ForwardingTables::build(&fixed, &inputs, None);
         let from = "127.0.0.1:9".parse().unwrap();
         let probe = |node: u64, cookie| {
             let scope = ProbeScope::Link;
@@ -239,36 +266,37 @@ mod tests {
                 seq: 1,
                 cookie,
                 in_use: true,
-                deaf: false,
+                replies_lost: false,
             };
             probe.encode(&probe::link_key(&[5; 32], peer, NodeId(node)))
         };
-        let first = check(&tables, &[3; 32], &probe(7, [0; 16]), from, 0).unwrap();
-        assert!(!first.echoed, "nobody is admitted before the cookie came back");
-        let answer = Answer::decode(&first.answer).unwrap();
+        let first = verify_probe(&tables, &[3; 32], &probe(7, [0; 16]), from, 0).unwrap();
+        assert!(!first.cookie_echoed, "nobody is admitted before the cookie came back");
+        let answer = ProbeReply::decode(&first.reply).unwrap();
         assert_eq!(answer.state, ResponderState::NotReady);
-        let second = check(&tables, &[3; 32], &probe(7, answer.cookie), from, 0).unwrap();
-        assert!(second.echoed);
+        let second = verify_probe(&tables, &[3; 32], &probe(7, answer.cookie), from, 0).unwrap();
+        assert!(second.cookie_echoed);
         let elsewhere =
-            check(&tables, &[3; 32], &probe(7, answer.cookie), "127.0.0.1:10".parse().unwrap(), 0).unwrap();
-        assert!(!elsewhere.echoed, "a cookie is worth nothing from another address");
-        assert!(check(&tables, &[3; 32], &probe(8, [0; 16]), from, 0).is_none(), "no such gateway");
+            verify_probe(&tables, &[3; 32], &probe(7, answer.cookie), "127.0.0.1:10".parse().unwrap(), 0)
+                .unwrap();
+        assert!(!elsewhere.cookie_echoed, "a cookie is worth nothing from another address");
+        assert!(verify_probe(&tables, &[3; 32], &probe(8, [0; 16]), from, 0).is_none(), "no such gateway");
         let mut forged = probe(7, answer.cookie);
         forged[20] ^= 1;
-        assert!(check(&tables, &[3; 32], &forged, from, 0).is_none(), "a tag that is wrong");
+        assert!(verify_probe(&tables, &[3; 32], &forged, from, 0).is_none(), "a tag that is wrong");
     }
 
     #[test]
     fn the_interval_grows_with_the_load_of_probes_and_shrinks_again() {
-        let mut pace = Pace::new();
+        let mut pace = ProbeThrottle::new();
         let mut asked = 0;
         for i in 0..64_000u64 {
-            pace.count(i / 32);
+            pace.record_reply(i / 32);
             asked = pace.interval();
         }
         assert!((35..=45).contains(&asked), "32,000 a second are twice the limit: {asked}");
         for i in 0..100u64 {
-            pace.count(3000 + i * 100);
+            pace.record_reply(3000 + i * 100);
             asked = pace.interval();
         }
         assert_eq!(asked, 0);

@@ -1,33 +1,33 @@
 //! Where a packet goes: a pure function of its header, where it came from, and the tables.
 
 use super::counters::DropReason;
-use super::envelope::way;
-use super::source::{Class, Source};
-use super::tables::{ServiceRoute, Tables};
-use super::target::{Path, choose, choose_draining};
+use super::path_selection::{GatewayPath, select_draining_path, select_path};
+use super::source::{AdmittedSource, SourceClass};
+use super::tables::{ForwardingTables, ServiceTargets};
+use super::transit::next_hop;
 use causeway_model::{ClusterId, WorkloadId};
 use causeway_wire::cid::rendezvous;
-use causeway_wire::packet::{Header, PacketType};
+use causeway_wire::packet::{PacketHeader, PacketType};
 use causeway_wire::{Cid, CidKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// What is done with a packet.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Verdict<'a> {
+pub(super) enum PacketAction<'a> {
     /// It is delivered to a sidecar that is admitted here.
-    Deliver(&'a Arc<Source>),
+    Deliver(&'a Arc<AdmittedSource>),
     /// It goes to another gateway.
-    Send(Path<'a>),
+    Send(GatewayPath<'a>),
     /// It goes to another gateway in an envelope, through other clusters.
-    Wrap(Path<'a>),
+    Wrap(GatewayPath<'a>),
     /// It is for this gateway.
     Own,
     /// It is dropped.
     Drop(DropReason),
 }
 
-impl PartialEq for Verdict<'_> {
+impl PartialEq for PacketAction<'_> {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Deliver(a), Self::Deliver(b)) => Arc::ptr_eq(a, b),
@@ -40,41 +40,45 @@ impl PartialEq for Verdict<'_> {
 }
 
 /// Where a packet from `class` with this header goes; `None` stands for a source that is not admitted.
-pub(super) fn route<'a>(tables: &'a Tables, class: Option<Class>, header: &Header) -> Verdict<'a> {
-    if let Some(reason) = refuse_source_id(tables, class, header) {
-        return Verdict::Drop(reason);
+pub(super) fn route<'a>(
+    tables: &'a ForwardingTables,
+    class: Option<SourceClass>,
+    header: &PacketHeader,
+) -> PacketAction<'a> {
+    if let Some(reason) = check_source_id(tables, class, header) {
+        return PacketAction::Drop(reason);
     }
-    let Some(cluster) = header.dcid.cluster() else { return Verdict::Drop(DropReason::Malformed) };
+    let Some(cluster) = header.dcid.cluster() else { return PacketAction::Drop(DropReason::Malformed) };
     let own = cluster == tables.cluster;
     match (class, header.dcid.kind()) {
-        (_, None) => Verdict::Drop(DropReason::Malformed),
+        (_, None) => PacketAction::Drop(DropReason::Malformed),
         (_, Some(CidKind::Gateway)) if own => to_gateway(tables, class, &header.dcid),
         // somebody with a token of another cluster: the handshake tells it so, where silence would tell nothing
-        (None, Some(CidKind::Gateway)) => Verdict::Own,
-        (None | Some(Class::Control), _) => Verdict::Drop(DropReason::UnknownSource),
-        _ if !tables.ready => Verdict::Drop(DropReason::NotReady),
-        (Some(Class::Workload(_)), _) if !own => match to_cluster(tables, cluster, &header.dcid) {
-            Verdict::Drop(DropReason::NoPath) => match beside(tables, cluster, &header.dcid) {
-                Verdict::Drop(DropReason::NoPath) => to_draining(tables, cluster, &header.dcid),
-                verdict => verdict,
+        (None, Some(CidKind::Gateway)) => PacketAction::Own,
+        (None | Some(SourceClass::Control), _) => PacketAction::Drop(DropReason::UnknownSource),
+        _ if !tables.ready => PacketAction::Drop(DropReason::NotReady),
+        (Some(SourceClass::Workload(_)), _) if !own => match to_cluster(tables, cluster, &header.dcid) {
+            PacketAction::Drop(DropReason::NoPath) => match via_sibling(tables, cluster, &header.dcid) {
+                PacketAction::Drop(DropReason::NoPath) => to_draining(tables, cluster, &header.dcid),
+                action => action,
             },
-            verdict => verdict,
+            action => action,
         },
         // a gateway of this cluster hands over what its sidecars send when it has no way itself: it leaves the cluster here, or not at all
-        (Some(Class::Sibling(_)), _) if !own => match to_cluster(tables, cluster, &header.dcid) {
-            Verdict::Drop(DropReason::NoPath) => to_draining(tables, cluster, &header.dcid),
-            verdict => verdict,
+        (Some(SourceClass::Sibling(_)), _) if !own => match to_cluster(tables, cluster, &header.dcid) {
+            PacketAction::Drop(DropReason::NoPath) => to_draining(tables, cluster, &header.dcid),
+            action => action,
         },
         // what came from another cluster's gateway is delivered here or not at all: the rule that makes loops impossible
-        (Some(_), _) if !own => Verdict::Drop(DropReason::Loop),
-        (Some(class), Some(CidKind::Workload)) => match tables.cid_keys.open(&header.dcid) {
+        (Some(_), _) if !own => PacketAction::Drop(DropReason::Loop),
+        (Some(class), Some(CidKind::Workload)) => match tables.cid_keys.decode(&header.dcid) {
             Some(workload) => to_workload(tables, class, workload),
-            None => Verdict::Drop(DropReason::UnknownWorkload),
+            None => PacketAction::Drop(DropReason::UnknownWorkload),
         },
         (Some(class), Some(CidKind::Endpoint)) => {
             match header.dcid.tag().and_then(|tag| tables.endpoints.get(&tag)) {
                 Some(&workload) => to_workload(tables, class, workload),
-                None => Verdict::Drop(DropReason::UnknownWorkload),
+                None => PacketAction::Drop(DropReason::UnknownWorkload),
             }
         }
         (Some(class), Some(CidKind::Service | CidKind::Gateway)) => to_service(tables, class, &header.dcid),
@@ -82,116 +86,125 @@ pub(super) fn route<'a>(tables: &'a Tables, class: Option<Class>, header: &Heade
 }
 
 /// A long header tells who sends: a sidecar may speak for itself only, a linked cluster for its own workloads only.
-fn refuse_source_id(tables: &Tables, class: Option<Class>, header: &Header) -> Option<DropReason> {
+fn check_source_id(
+    tables: &ForwardingTables,
+    class: Option<SourceClass>,
+    header: &PacketHeader,
+) -> Option<DropReason> {
     if header.packet_type == PacketType::Short {
         return None;
     }
-    let honest = match class {
-        Some(Class::Workload(workload)) => {
-            header.scid.and_then(|scid| tables.cid_keys.open(&scid)) == Some(workload)
+    let valid = match class {
+        Some(SourceClass::Workload(workload)) => {
+            header.scid.and_then(|scid| tables.cid_keys.decode(&scid)) == Some(workload)
         }
-        Some(Class::Link(cluster, _)) => {
+        Some(SourceClass::Link(cluster, _)) => {
             let from =
                 header.scid.filter(|scid| matches!(scid.kind(), Some(CidKind::Workload | CidKind::Gateway)));
             from.and_then(|scid| scid.cluster()) == Some(cluster)
         }
         // a sibling has checked it; a stranger can reach the gateway itself only
-        Some(Class::Sibling(_) | Class::Control) | None => true,
+        Some(SourceClass::Sibling(_) | SourceClass::Control) | None => true,
     };
-    (!honest).then_some(DropReason::ForeignSourceId)
+    (!valid).then_some(DropReason::ForeignSourceId)
 }
 
-fn to_gateway<'a>(tables: &'a Tables, class: Option<Class>, dcid: &Cid) -> Verdict<'a> {
+fn to_gateway<'a>(tables: &'a ForwardingTables, class: Option<SourceClass>, dcid: &Cid) -> PacketAction<'a> {
     let node = dcid.node().unwrap_or(causeway_model::NodeId::ANY);
     if node == tables.node || node == causeway_model::NodeId::ANY {
-        return Verdict::Own;
+        return PacketAction::Own;
     }
     match class {
-        Some(Class::Workload(_) | Class::Link(..)) => {
+        Some(SourceClass::Workload(_) | SourceClass::Link(..)) => {
             to_sibling(tables, node, dcid, DropReason::UnknownGateway)
         }
-        _ => Verdict::Drop(DropReason::UnknownGateway),
+        _ => PacketAction::Drop(DropReason::UnknownGateway),
     }
 }
 
 fn to_sibling<'a>(
-    tables: &'a Tables,
+    tables: &'a ForwardingTables,
     node: causeway_model::NodeId,
     dcid: &Cid,
     unknown: DropReason,
-) -> Verdict<'a> {
-    let Some(targets) = tables.siblings.get(&node) else { return Verdict::Drop(unknown) };
-    let path = choose(targets, dcid.spread(), tables.ports)
-        .or_else(|| choose_draining(targets, dcid.spread(), tables.ports));
-    path.map_or(Verdict::Drop(DropReason::NoPath), Verdict::Send)
+) -> PacketAction<'a> {
+    let Some(targets) = tables.siblings.get(&node) else { return PacketAction::Drop(unknown) };
+    let path = select_path(targets, dcid.flow_hash(), tables.ports)
+        .or_else(|| select_draining_path(targets, dcid.flow_hash(), tables.ports));
+    path.map_or(PacketAction::Drop(DropReason::NoPath), PacketAction::Send)
 }
 
-fn to_cluster<'a>(tables: &'a Tables, cluster: ClusterId, dcid: &Cid) -> Verdict<'a> {
-    let Some(targets) = tables.links.get(&cluster) else { return Verdict::Drop(DropReason::UnknownCluster) };
-    match choose(targets, dcid.spread(), tables.ports) {
-        Some(path) => Verdict::Send(path),
-        None => way(tables, cluster, dcid).map_or(Verdict::Drop(DropReason::NoPath), Verdict::Wrap),
+fn to_cluster<'a>(tables: &'a ForwardingTables, cluster: ClusterId, dcid: &Cid) -> PacketAction<'a> {
+    let Some(targets) = tables.links.get(&cluster) else {
+        return PacketAction::Drop(DropReason::UnknownCluster);
+    };
+    match select_path(targets, dcid.flow_hash(), tables.ports) {
+        Some(path) => PacketAction::Send(path),
+        None => {
+            next_hop(tables, cluster, dcid).map_or(PacketAction::Drop(DropReason::NoPath), PacketAction::Wrap)
+        }
     }
 }
 
 /// A gateway of `cluster` that is about to stop: it forwards until it does, and there is no other.
-fn to_draining<'a>(tables: &'a Tables, cluster: ClusterId, dcid: &Cid) -> Verdict<'a> {
+fn to_draining<'a>(tables: &'a ForwardingTables, cluster: ClusterId, dcid: &Cid) -> PacketAction<'a> {
     let targets = tables.links.get(&cluster).map(Vec::as_slice).unwrap_or_default();
-    choose_draining(targets, dcid.spread(), tables.ports)
-        .map_or(Verdict::Drop(DropReason::NoPath), Verdict::Send)
+    select_draining_path(targets, dcid.flow_hash(), tables.ports)
+        .map_or(PacketAction::Drop(DropReason::NoPath), PacketAction::Send)
 }
 
 /// Another gateway of this cluster that says it reaches `cluster`: one that was just started, or holds no links, knows fewer ways.
-fn beside<'a>(tables: &'a Tables, cluster: ClusterId, dcid: &Cid) -> Verdict<'a> {
-    let siblings = tables.beside.get(&cluster).map(Vec::as_slice).unwrap_or_default();
-    choose(siblings, dcid.spread(), tables.ports).map_or(Verdict::Drop(DropReason::NoPath), Verdict::Send)
+fn via_sibling<'a>(tables: &'a ForwardingTables, cluster: ClusterId, dcid: &Cid) -> PacketAction<'a> {
+    let siblings = tables.via_siblings.get(&cluster).map(Vec::as_slice).unwrap_or_default();
+    select_path(siblings, dcid.flow_hash(), tables.ports)
+        .map_or(PacketAction::Drop(DropReason::NoPath), PacketAction::Send)
 }
 
 /// A workload that is attached here is reached from here, unless the way to it is in doubt and another gateway reaches it, too.
-fn to_workload(tables: &Tables, class: Class, workload: WorkloadId) -> Verdict<'_> {
+fn to_workload(tables: &ForwardingTables, class: SourceClass, workload: WorkloadId) -> PacketAction<'_> {
     let here = tables.workloads.get(&workload);
-    if let Some(source) = here.filter(|source| !source.doubtful.load(Relaxed)) {
-        return Verdict::Deliver(source);
+    if let Some(source) = here.filter(|source| !source.suspect.load(Relaxed)) {
+        return PacketAction::Deliver(source);
     }
-    let there = match tables.elsewhere.get(&workload) {
-        Some(&node) if !matches!(class, Class::Sibling(_)) => to_sibling(
+    let there = match tables.remote_workloads.get(&workload) {
+        Some(&node) if !matches!(class, SourceClass::Sibling(_)) => to_sibling(
             tables,
             node,
             &Cid::gateway(tables.cluster, node, workload.0),
             DropReason::UnknownWorkload,
         ),
-        _ => Verdict::Drop(DropReason::UnknownWorkload),
+        _ => PacketAction::Drop(DropReason::UnknownWorkload),
     };
     match (here, there) {
-        (Some(source), Verdict::Drop(_)) => Verdict::Deliver(source),
+        (Some(source), PacketAction::Drop(_)) => PacketAction::Deliver(source),
         (_, there) => there,
     }
 }
 
-fn to_service<'a>(tables: &'a Tables, class: Class, dcid: &Cid) -> Verdict<'a> {
+fn to_service<'a>(tables: &'a ForwardingTables, class: SourceClass, dcid: &Cid) -> PacketAction<'a> {
     let Some(service) = dcid.handle().and_then(|handle| tables.services.get(&handle)) else {
-        return Verdict::Drop(DropReason::UnknownService);
+        return PacketAction::Drop(DropReason::UnknownService);
     };
-    if let Class::Link(cluster, _) = class
+    if let SourceClass::Link(cluster, _) = class
         && !service.exported_to.contains(&cluster)
     {
-        return Verdict::Drop(DropReason::NotExported);
+        return PacketAction::Drop(DropReason::NotExported);
     }
     match pick_endpoint(service, dcid.random()) {
         Some(workload) => to_workload(tables, class, workload),
-        None => Verdict::Drop(DropReason::NoEndpoint),
+        None => PacketAction::Drop(DropReason::NoEndpoint),
     }
 }
 
 /// Every gateway picks the same endpoint for the same random half, so a retransmitted first flight reaches the same server.
-fn pick_endpoint(service: &ServiceRoute, random: u64) -> Option<WorkloadId> {
+fn pick_endpoint(service: &ServiceTargets, random: u64) -> Option<WorkloadId> {
     service.endpoints.iter().copied().max_by_key(|workload| rendezvous(random, workload.0))
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::source::SourceLimits;
-    use super::super::tables::{Fixed, Inputs, LinkRoute};
+    use super::super::tables::{ForwarderInputs, ForwarderParams, LinkRoute};
     use super::*;
     use causeway_model::{Epoch, NodeId, ServiceHandle};
     use causeway_wire::CidKeys;
@@ -218,19 +231,20 @@ mod tests {
         SocketAddr::from(([127, 0, 0, last], 7443))
     }
 
-    fn tables(ready: bool) -> Tables {
-        let fixed = Fixed { cluster: cluster(1), node: HERE, ports: 2, limits: SourceLimits::default() };
-        let mut inputs = Inputs::new(&fixed);
+    fn tables(ready: bool) -> ForwardingTables {
+        let fixed =
+            ForwarderParams { cluster: cluster(1), node: HERE, ports: 2, limits: SourceLimits::default() };
+        let mut inputs = ForwarderInputs::new(&fixed);
         inputs.ready = ready;
         assert!(inputs.set_keys(keys(1)));
         inputs.probe_keys = vec![(Epoch(1), [9; 32])];
-        inputs.admit(addr(10), Class::Workload(ATTACHED), 0, 0);
-        inputs.admit(addr(11), Class::Workload(CLIENT), 0, 0);
-        inputs.elsewhere.insert(ELSEWHERE, SIBLING);
+        inputs.admit(addr(10), SourceClass::Workload(ATTACHED), 0, 0);
+        inputs.admit(addr(11), SourceClass::Workload(CLIENT), 0, 0);
+        inputs.remote_workloads.insert(ELSEWHERE, SIBLING);
         inputs.endpoints.insert(0x7a6, ATTACHED);
         let exported_to: FxHashSet<ClusterId> = [cluster(2)].into_iter().collect();
         for (handle, endpoints) in [(EXPORTED, vec![ATTACHED]), (EMPTY, Vec::new())] {
-            inputs.set_service(handle, ServiceRoute { endpoints, exported_to: exported_to.clone() });
+            inputs.set_service(handle, ServiceTargets { endpoints, exported_to: exported_to.clone() });
         }
         let link = |id: u32| {
             let gateways = vec![(NodeId(u64::from(id)), addr(100 + u8::try_from(id).unwrap()))];
@@ -239,45 +253,45 @@ mod tests {
         };
         let siblings = [(SIBLING, vec![addr(2)])].into_iter().collect();
         inputs.set_gateways([2, 3].map(link).into_iter().collect(), siblings);
-        let tables = Tables::build(&fixed, &inputs, None);
+        let tables = ForwardingTables::build(&fixed, &inputs, None);
         for target in tables.targets.iter().filter(|target| target.cluster() != Some(cluster(3))) {
             target.ports.iter().for_each(|port| port.alive.store(true, Relaxed));
         }
         tables
     }
 
-    fn short(dcid: Cid) -> Header {
-        Header { packet_type: PacketType::Short, dcid, scid: None }
+    fn short(dcid: Cid) -> PacketHeader {
+        PacketHeader { packet_type: PacketType::Short, dcid, scid: None }
     }
 
-    fn initial(dcid: Cid, scid: Cid) -> Header {
-        Header { packet_type: PacketType::Initial, dcid, scid: Some(scid) }
+    fn initial(dcid: Cid, scid: Cid) -> PacketHeader {
+        PacketHeader { packet_type: PacketType::Initial, dcid, scid: Some(scid) }
     }
 
     fn workload(id: u32, workload: WorkloadId) -> Cid {
-        keys(id).mint(workload, 1).unwrap()
+        keys(id).encode(workload, 1).unwrap()
     }
 
-    fn outcome(tables: &Tables, class: Option<Class>, header: &Header) -> String {
+    fn outcome(tables: &ForwardingTables, class: Option<SourceClass>, header: &PacketHeader) -> String {
         match route(tables, class, header) {
-            Verdict::Deliver(source) => format!("deliver {}", source.addr),
-            Verdict::Send(path) => format!("send {}", path.target.addr),
-            Verdict::Wrap(path) => format!("wrap {}", path.target.addr),
-            Verdict::Own => "own".into(),
-            Verdict::Drop(reason) => reason.reason().into(),
+            PacketAction::Deliver(source) => format!("deliver {}", source.addr),
+            PacketAction::Send(path) => format!("send {}", path.target.addr),
+            PacketAction::Wrap(path) => format!("wrap {}", path.target.addr),
+            PacketAction::Own => "own".into(),
+            PacketAction::Drop(reason) => reason.reason().into(),
         }
     }
 
     #[test]
     fn a_workload_whose_way_is_in_doubt_is_reached_through_another_gateway_that_has_it() {
         let mut tables = tables(true);
-        let link = Some(Class::Link(cluster(2), NodeId(2)));
+        let link = Some(SourceClass::Link(cluster(2), NodeId(2)));
         let packet = short(workload(1, ATTACHED));
-        tables.workloads.get(&ATTACHED).unwrap().doubtful.store(true, Relaxed);
+        tables.workloads.get(&ATTACHED).unwrap().suspect.store(true, Relaxed);
         assert_eq!(outcome(&tables, link, &packet), "deliver 127.0.0.10:7443", "there is no other");
-        tables.elsewhere.insert(ATTACHED, SIBLING);
+        tables.remote_workloads.insert(ATTACHED, SIBLING);
         assert_eq!(outcome(&tables, link, &packet), "send 127.0.0.2:7443");
-        let sibling = Some(Class::Sibling(SIBLING));
+        let sibling = Some(SourceClass::Sibling(SIBLING));
         assert_eq!(
             outcome(&tables, sibling, &packet),
             "deliver 127.0.0.10:7443",
@@ -287,23 +301,23 @@ mod tests {
         paths.for_each(|path| path.alive.store(false, Relaxed));
         assert_eq!(outcome(&tables, link, &packet), "deliver 127.0.0.10:7443", "the other does not answer");
         let source = tables.workloads.get(&ATTACHED).unwrap();
-        source.doubtful.store(false, Relaxed);
+        source.suspect.store(false, Relaxed);
         assert_eq!(outcome(&tables, link, &packet), "deliver 127.0.0.10:7443");
     }
 
     #[test]
     fn every_admission_rule() {
         let tables = tables(true);
-        let sidecar = Some(Class::Workload(CLIENT));
-        let link = Some(Class::Link(cluster(2), NodeId(2)));
-        let sibling = Some(Class::Sibling(SIBLING));
+        let sidecar = Some(SourceClass::Workload(CLIENT));
+        let link = Some(SourceClass::Link(cluster(2), NodeId(2)));
+        let sibling = Some(SourceClass::Sibling(SIBLING));
         let (own, peer, silent) = (cluster(1), cluster(2), cluster(3));
         let mine = workload(1, CLIENT);
         let theirs = workload(2, WorkloadId(0xd));
         let service = |handle| Cid::service(own, handle, 77);
         let endpoint = |tag| Cid::endpoint(own, Epoch(1), tag, 5);
         let gateway = |cluster, node| Cid::gateway(cluster, node, 3);
-        let cases: Vec<(&str, Option<Class>, Header, &str)> = vec![
+        let cases: Vec<(&str, Option<SourceClass>, PacketHeader, &str)> = vec![
             ("a workload here", sidecar, short(workload(1, ATTACHED)), "deliver 127.0.0.10:7443"),
             ("a workload of a sibling", sidecar, short(workload(1, ELSEWHERE)), "send 127.0.0.2:7443"),
             (
@@ -356,7 +370,7 @@ mod tests {
             ("from a stranger to a sibling", None, initial(gateway(own, SIBLING), mine), "unknown-gateway"),
             (
                 "from a control connection to a workload",
-                Some(Class::Control),
+                Some(SourceClass::Control),
                 short(workload(1, ATTACHED)),
                 "unknown-source",
             ),
@@ -418,7 +432,7 @@ mod tests {
         for (what, class, header, expected) in cases {
             assert_eq!(outcome(&tables, class, &header), expected, "{what}");
         }
-        let other = Some(Class::Link(silent, NodeId(3)));
+        let other = Some(SourceClass::Link(silent, NodeId(3)));
         let from_third = initial(service(EXPORTED), workload(3, ATTACHED));
         assert_eq!(outcome(&tables, other, &from_third), "not-exported");
     }
@@ -426,7 +440,7 @@ mod tests {
     #[test]
     fn a_gateway_without_tables_takes_only_what_is_for_itself() {
         let tables = tables(false);
-        let sidecar = Some(Class::Workload(CLIENT));
+        let sidecar = Some(SourceClass::Workload(CLIENT));
         assert_eq!(outcome(&tables, sidecar, &short(workload(1, ATTACHED))), "not-ready");
         assert_eq!(outcome(&tables, sidecar, &short(Cid::gateway(cluster(1), HERE, 0))), "own");
     }

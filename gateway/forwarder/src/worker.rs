@@ -1,20 +1,20 @@
 //! One forwarder thread: receives a batch, decides for each run of packets, sends the batch on.
 
-use super::arena::{Arena, Room};
-use super::counters::{Counters, DropReason, Tally};
-use super::envelope::{Passage, consider};
-use super::probing::{Pace, Probing, check};
-use super::route::{Verdict, route};
-use super::source::{Class, Source};
-use super::tables::Tables;
-use super::target::{LinkSockets, Path};
-use super::{Event, Shared};
-use causeway_transport::forward::{ForwardSocket, ReceiveBatch, Received, SendBatch, SendQueue};
-use causeway_transport::gateway::{OwnPackets, transit_addr, transit_cluster};
+use super::counters::{BatchCounters, DropReason, ForwarderCounters};
+use super::envelope_arena::{ArenaCursor, EnvelopeArena};
+use super::path_selection::{GatewayPath, LinkSockets};
+use super::probing::{GatewayProber, ProbeThrottle, verify_probe};
+use super::route::{PacketAction, route};
+use super::source::{AdmittedSource, SourceClass};
+use super::tables::ForwardingTables;
+use super::transit::{EnvelopeAction, decide_envelope};
+use super::{AdmissionEvent, ForwarderShared};
+use causeway_transport::forward::{ForwardSocket, ReceiveBatch, ReceivedMessage, SendBatch, SendQueue};
+use causeway_transport::gateway::{LocalPacketQueue, transit_addr, transit_cluster};
 use causeway_wire::Envelope;
 use causeway_wire::cid::CID_LEN;
 use causeway_wire::envelope::{ENVELOPE_LEN, MAX_HOPS};
-use causeway_wire::packet::{Datagram, Header, PacketType, dcid};
+use causeway_wire::packet::{DatagramKind, PacketHeader, PacketType, dcid};
 use causeway_wire::probe::PROBE_LEN;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::sync::Arc;
@@ -23,73 +23,80 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 /// The most sockets that packets leave through: listening addresses, and a source port a thread and listening address.
-pub(super) const MAX_EXITS: usize = super::MAX_LISTENERS * (1 + super::MAX_THREADS);
+pub(super) const MAX_SEND_SOCKETS: usize = super::MAX_LISTENERS * (1 + super::MAX_THREADS);
 /// The most sockets that one thread reads.
-const SOCKETS: usize = 2 * super::MAX_LISTENERS;
+const MAX_RECEIVE_SOCKETS: usize = 2 * super::MAX_LISTENERS;
 /// Receive calls on one socket before the others get their turn.
-const TURNS: usize = 4;
+const MAX_RECEIVES_PER_SOCKET: usize = 4;
 
 /// Where a datagram came in.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Entry {
+enum IngressSocket {
     Listener(usize),
     Link(usize),
 }
 
-pub(super) struct Worker {
+pub(super) struct ForwarderWorker {
     pub(super) index: usize,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<ForwarderShared>,
     pub(super) listeners: Vec<ForwardSocket>,
     pub(super) links: Arc<LinkSockets>,
-    pub(super) own: OwnPackets,
-    pub(super) counters: Arc<Counters>,
+    pub(super) own: LocalPacketQueue,
+    pub(super) counters: Arc<ForwarderCounters>,
 }
 
 /// What a thread needs while it looks at a batch.
-struct Turn<'t, 'q, 'd> {
-    worker: &'t Worker,
-    tables: &'t Tables,
-    exits: [Option<SendBatch<'q, 'd>>; MAX_EXITS],
-    room: Room<'d>,
-    probing: &'t mut Probing,
-    pace: &'t mut Pace,
-    tally: &'t mut Tally,
-    entry: Entry,
+struct BatchProcessor<'t, 'q, 'd> {
+    worker: &'t ForwarderWorker,
+    tables: &'t ForwardingTables,
+    egress: [Option<SendBatch<'q, 'd>>; MAX_SEND_SOCKETS],
+    cursor: ArenaCursor<'d>,
+    prober: &'t mut GatewayProber,
+    throttle: &'t mut ProbeThrottle,
+    counts: &'t mut BatchCounters,
+    ingress: IngressSocket,
     now: Instant,
     now_ns: u64,
 }
 
-impl Worker {
+impl ForwarderWorker {
     /// Runs until `stop` is cancelled.
     pub(super) fn run(self, stop: &CancellationToken) {
-        let (mut batch, mut arena) = (ReceiveBatch::new(), Arena::new());
-        let exits = self.listeners.len() * (1 + self.links.sockets.len());
-        let mut queues: Vec<SendQueue> = (0..exits).map(|_| SendQueue::new()).collect();
-        let (mut probing, mut pace, mut tally) = (Probing::new(self.index), Pace::new(), Tally::default());
+        let (mut batch, mut arena) = (ReceiveBatch::new(), EnvelopeArena::new());
+        let egress = self.listeners.len() * (1 + self.links.sockets.len());
+        let mut queues: Vec<SendQueue> = (0..egress).map(|_| SendQueue::new()).collect();
+        let (mut prober, mut throttle, mut counts) =
+            (GatewayProber::new(self.index), ProbeThrottle::new(), BatchCounters::default());
         let mut tables = self.shared.tables.load_full();
-        probing.follow(&tables);
+        prober.sync_targets(&tables);
         while !stop.is_cancelled() {
             if !std::ptr::eq(Arc::as_ptr(&tables), Arc::as_ptr(&*self.shared.tables.load())) {
                 tables = self.shared.tables.load_full();
-                probing.follow(&tables);
+                prober.sync_targets(&tables);
             }
             let now = Instant::now();
             let now_ms = self.shared.millis(now);
-            let wait = probing.run(&tables, &self.links, now, now_ms, &mut tally);
-            tally.pour(&self.counters);
-            for entry in self.wait(wait) {
-                for _ in 0..TURNS {
-                    match self.socket(entry).receive(&mut batch) {
+            let wait = prober.run(&tables, &self.links, now, now_ms, &mut counts);
+            counts.flush_to(&self.counters);
+            for ingress in self.wait(wait) {
+                for _ in 0..MAX_RECEIVES_PER_SOCKET {
+                    match self.socket(ingress).receive(&mut batch) {
                         Ok(0) => break,
                         Ok(_) => {}
                         Err(error) => {
-                            self.shared.receive_failed(&error);
+                            self.shared.record_receive_error(&error);
                             break;
                         }
                     }
                     let memory = (&mut queues[..], &mut arena);
-                    self.turn(entry, &tables, &batch, memory, (&mut probing, &mut pace, &mut tally));
-                    tally.pour(&self.counters);
+                    self.processor(
+                        ingress,
+                        &tables,
+                        &batch,
+                        memory,
+                        (&mut prober, &mut throttle, &mut counts),
+                    );
+                    counts.flush_to(&self.counters);
                     if !batch.is_full() {
                         break;
                     }
@@ -98,15 +105,15 @@ impl Worker {
         }
     }
 
-    fn socket(&self, entry: Entry) -> &ForwardSocket {
-        match entry {
-            Entry::Listener(index) => &self.listeners[index],
-            Entry::Link(index) => &self.links.sockets[self.index][index],
+    fn socket(&self, ingress: IngressSocket) -> &ForwardSocket {
+        match ingress {
+            IngressSocket::Listener(index) => &self.listeners[index],
+            IngressSocket::Link(index) => &self.links.sockets[self.index][index],
         }
     }
 
     /// Waits until a socket can be read, or `wait` has passed.
-    fn wait(&self, wait: Duration) -> impl Iterator<Item = Entry> + use<> {
+    fn wait(&self, wait: Duration) -> impl Iterator<Item = IngressSocket> + use<> {
         let (listeners, links) = (self.listeners.len(), &self.links.sockets[self.index]);
         let count = listeners + links.len();
         let socket = |index: usize| match index.checked_sub(listeners) {
@@ -114,303 +121,344 @@ impl Worker {
             None => &self.listeners[index],
         };
         // on the stack: the slots beyond `count` are never polled
-        let mut polled: [PollFd<'_>; SOCKETS] =
+        let mut polled: [PollFd<'_>; MAX_RECEIVE_SOCKETS] =
             std::array::from_fn(|index| PollFd::new(socket(index), PollFlags::IN));
-        let mut ready = [None; SOCKETS];
+        let mut ready = [None; MAX_RECEIVE_SOCKETS];
         let timeout = Timespec::try_from(wait + Duration::from_micros(200)).ok();
         if poll(&mut polled[..count], timeout.as_ref()).is_ok_and(|count| count > 0) {
             for (index, (fd, ready)) in polled[..count].iter().zip(&mut ready).enumerate() {
                 if !fd.revents().is_empty() {
-                    *ready = Some(index.checked_sub(listeners).map_or(Entry::Listener(index), Entry::Link));
+                    *ready = Some(
+                        index
+                            .checked_sub(listeners)
+                            .map_or(IngressSocket::Listener(index), IngressSocket::Link),
+                    );
                 }
             }
         }
         ready.into_iter().flatten()
     }
 
-    fn turn(
+    fn processor(
         &self,
-        entry: Entry,
-        tables: &Tables,
+        ingress: IngressSocket,
+        tables: &ForwardingTables,
         batch: &ReceiveBatch,
-        (queues, arena): (&mut [SendQueue], &mut Arena),
-        (probing, pace, tally): (&mut Probing, &mut Pace, &mut Tally),
+        (queues, arena): (&mut [SendQueue], &mut EnvelopeArena),
+        (prober, throttle, counts): (&mut GatewayProber, &mut ProbeThrottle, &mut BatchCounters),
     ) {
         let now = Instant::now();
         let mut begun = queues.iter_mut().map(SendQueue::begin);
-        let mut turn = Turn {
+        let mut processor = BatchProcessor {
             worker: self,
             tables,
-            exits: std::array::from_fn(|_| begun.next()),
-            room: arena.begin(),
-            probing,
-            pace,
-            tally,
-            entry,
+            egress: std::array::from_fn(|_| begun.next()),
+            cursor: arena.begin(),
+            prober,
+            throttle,
+            counts,
+            ingress,
             now,
             now_ns: self.shared.nanos(now),
         };
         for message in batch.iter() {
-            turn.message(&message);
+            processor.process_message(&message);
         }
-        turn.flush();
+        processor.flush();
     }
 }
 
 /// The run of packets that is being gathered.
-struct Run<'t> {
+struct PacketRun<'t> {
     start: usize,
-    verdict: Option<Verdict<'t>>,
+    action: Option<PacketAction<'t>>,
     /// The destination of the last short header: the next packet with the same one goes the same way.
     last: Option<[u8; CID_LEN]>,
 }
 
-impl<'t, 'd> Turn<'t, '_, 'd> {
-    fn message(&mut self, message: &Received<'d>) {
-        let packets = message.data.len().div_ceil(message.stride) as u64;
-        self.tally.packets_in += packets;
-        self.tally.bytes_in += message.data.len() as u64;
-        let source = self.tables.sources.get(&message.from);
-        let strangers = || &self.worker.shared.strangers.rates(message.from).0;
-        let rate = source.map_or_else(strangers, |source| &source.packets);
-        if !rate.take(self.now_ns, packets) {
-            self.tally.drop(DropReason::RateLimit, packets);
+impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
+    fn process_message(&mut self, process_message: &ReceivedMessage<'d>) {
+        let packets = process_message.data.len().div_ceil(process_message.stride) as u64;
+        self.counts.packets_in += packets;
+        self.counts.bytes_in += process_message.data.len() as u64;
+        let source = self.tables.sources.get(&process_message.from);
+        let unknown_sources = || &self.worker.shared.unknown_sources.limiters(process_message.from).0;
+        let rate = source.map_or_else(unknown_sources, |source| &source.packets);
+        if !rate.try_acquire(self.now_ns, packets) {
+            self.counts.record_drop(DropReason::RateLimit, packets);
             return;
         }
-        self.runs(message, source);
+        self.split_into_runs(process_message, source);
     }
 
-    fn runs(&mut self, message: &Received<'d>, source: Option<&'t Arc<Source>>) {
-        let mut run = Run { start: 0, verdict: None, last: None };
+    fn split_into_runs(
+        &mut self,
+        process_message: &ReceivedMessage<'d>,
+        source: Option<&'t Arc<AdmittedSource>>,
+    ) {
+        let mut run = PacketRun { start: 0, action: None, last: None };
         let mut at = 0;
-        for datagram in message.data.chunks(message.stride) {
-            let verdict = match Datagram::classify(datagram[0]) {
-                Datagram::Probe => {
-                    self.finish(&run, at, message);
-                    self.probe(datagram, message);
-                    run = Run { start: at + datagram.len(), verdict: None, last: None };
+        for datagram in process_message.data.chunks(process_message.stride) {
+            let action = match DatagramKind::classify(datagram[0]) {
+                DatagramKind::Probe => {
+                    self.finish_run(&run, at, process_message);
+                    self.handle_probe(datagram, process_message);
+                    run = PacketRun { start: at + datagram.len(), action: None, last: None };
                     at += datagram.len();
                     continue;
                 }
-                Datagram::Envelope => {
-                    self.finish(&run, at, message);
-                    self.envelope(datagram, source, message);
-                    run = Run { start: at + datagram.len(), verdict: None, last: None };
+                DatagramKind::Envelope => {
+                    self.finish_run(&run, at, process_message);
+                    self.handle_envelope(datagram, source, process_message);
+                    run = PacketRun { start: at + datagram.len(), action: None, last: None };
                     at += datagram.len();
                     continue;
                 }
-                Datagram::Quic => self.judge(datagram, source, &mut run, message),
+                DatagramKind::Quic => self.route_datagram(datagram, source, &mut run, process_message),
             };
-            if run.verdict != Some(verdict) {
-                self.finish(&run, at, message);
-                (run.start, run.verdict) = (at, Some(verdict));
+            if run.action != Some(action) {
+                self.finish_run(&run, at, process_message);
+                (run.start, run.action) = (at, Some(action));
             }
             at += datagram.len();
         }
-        self.finish(&run, at, message);
+        self.finish_run(&run, at, process_message);
     }
 
-    fn judge(
+    fn route_datagram(
         &self,
         datagram: &[u8],
-        source: Option<&'t Arc<Source>>,
-        run: &mut Run<'t>,
-        message: &Received<'_>,
-    ) -> Verdict<'t> {
+        source: Option<&'t Arc<AdmittedSource>>,
+        run: &mut PacketRun<'t>,
+        process_message: &ReceivedMessage<'_>,
+    ) -> PacketAction<'t> {
         let short = datagram[0] & 0x80 == 0;
-        if let (true, Some(verdict), Some(last)) = (short, run.verdict, &run.last)
+        if let (true, Some(action), Some(last)) = (short, run.action, &run.last)
             && datagram.len() > 40
             && dcid(datagram) == Some(last)
         {
-            return verdict;
+            return action;
         }
-        let header = match Header::parse(datagram) {
+        let header = match PacketHeader::parse(datagram) {
             Ok(header) => header,
-            Err(_) => return Verdict::Drop(DropReason::Malformed),
+            Err(_) => return PacketAction::Drop(DropReason::Malformed),
         };
         run.last = short.then_some(header.dcid.0);
         if header.packet_type == PacketType::Initial {
-            let strangers = || &self.worker.shared.strangers.rates(message.from).1;
-            if !source.map_or_else(strangers, |source| &source.handshakes).take(self.now_ns, 1) {
-                return Verdict::Drop(DropReason::HandshakeLimit);
+            let unknown_sources = || &self.worker.shared.unknown_sources.limiters(process_message.from).1;
+            if !source.map_or_else(unknown_sources, |source| &source.handshakes).try_acquire(self.now_ns, 1) {
+                return PacketAction::Drop(DropReason::HandshakeLimit);
             }
         }
         route(self.tables, source.map(|source| source.class), &header)
     }
 
     /// Disposes of the run that ends at `end`.
-    fn finish(&mut self, run: &Run<'t>, end: usize, message: &Received<'d>) {
-        let Some(verdict) = run.verdict else { return };
-        let data = &message.data[run.start..end];
+    fn finish_run(&mut self, run: &PacketRun<'t>, end: usize, process_message: &ReceivedMessage<'d>) {
+        let Some(action) = run.action else { return };
+        let data = &process_message.data[run.start..end];
         if data.is_empty() {
             return;
         }
-        self.dispose(verdict, data, message.stride, message);
+        self.dispatch(action, data, process_message.stride, process_message);
     }
 
     /// Disposes of datagrams of `message`, each of `stride` bytes but the last.
-    fn dispose(&mut self, verdict: Verdict<'t>, data: &'d [u8], stride: usize, message: &Received<'d>) {
+    fn dispatch(
+        &mut self,
+        action: PacketAction<'t>,
+        data: &'d [u8],
+        stride: usize,
+        process_message: &ReceivedMessage<'d>,
+    ) {
         let count = || data.len().div_ceil(stride) as u64;
-        match verdict {
-            Verdict::Deliver(to) => _ = self.push(to.listener, to.addr, data, stride, message),
-            Verdict::Send(path) => _ = self.send(path, data, stride, message),
-            Verdict::Wrap(path) => {
-                let envelope = Envelope { hops: MAX_HOPS, origin: self.tables.cluster };
-                if self.wrapped(path, &envelope, data, stride, message) {
-                    self.tally.wrapped += count();
+        match action {
+            PacketAction::Deliver(to) => _ = self.push(to.listener, to.addr, data, stride, process_message),
+            PacketAction::Send(path) => _ = self.send(path, data, stride, process_message),
+            PacketAction::Wrap(path) => {
+                let handle_envelope = Envelope { hops: MAX_HOPS, origin: self.tables.cluster };
+                if self.send_wrapped(path, &handle_envelope, data, stride, process_message) {
+                    self.counts.wrapped += count();
                 }
             }
             // what has the address of a gateway behind others comes in envelopes only
-            Verdict::Own if transit_cluster(message.from).is_some() => {
-                self.tally.drop(DropReason::UnknownSource, count());
+            PacketAction::Own if transit_cluster(process_message.from).is_some() => {
+                self.counts.record_drop(DropReason::UnknownSource, count());
             }
-            Verdict::Own => self.own(message.from, self.local(), data, stride, message),
-            Verdict::Drop(reason) => self.tally.drop(reason, count()),
+            PacketAction::Own => {
+                self.deliver_locally(process_message.from, self.local_ip(), data, stride, process_message)
+            }
+            PacketAction::Drop(reason) => self.counts.record_drop(reason, count()),
         }
     }
 
-    fn own(
+    fn deliver_locally(
         &mut self,
         from: std::net::SocketAddr,
-        local: Option<std::net::IpAddr>,
+        local_ip: Option<std::net::IpAddr>,
         data: &[u8],
         stride: usize,
-        message: &Received<'d>,
+        process_message: &ReceivedMessage<'d>,
     ) {
-        let full = self.worker.own.push((from, local), message.ecn, data, stride);
-        self.tally.own += data.len().div_ceil(stride) as u64 - full;
-        self.tally.drop(DropReason::QueueFull, full);
+        let full = self.worker.own.push((from, local_ip), process_message.ecn, data, stride);
+        self.counts.own += data.len().div_ceil(stride) as u64 - full;
+        self.counts.record_drop(DropReason::QueueFull, full);
     }
 
     /// Returns whether a socket took them: what it cannot send is counted when it tries.
-    fn send(&mut self, path: Path<'t>, data: &'d [u8], stride: usize, message: &Received<'d>) -> bool {
+    fn send(
+        &mut self,
+        path: GatewayPath<'t>,
+        data: &'d [u8],
+        stride: usize,
+        process_message: &ReceivedMessage<'d>,
+    ) -> bool {
         let Some(family) = self.worker.links.family(path.target.addr) else {
-            self.tally.drop(DropReason::NoPath, data.len().div_ceil(stride) as u64);
+            self.counts.record_drop(DropReason::NoPath, data.len().div_ceil(stride) as u64);
             return false;
         };
         if let Some(port) = path.target.ports.get(path.port) {
             port.last_sent_ms.store(self.now_ns / 1_000_000, Relaxed);
         }
         let listeners = self.worker.listeners.len();
-        self.push(listeners * (1 + path.port) + family, path.target.addr, data, stride, message)
+        self.push(listeners * (1 + path.port) + family, path.target.addr, data, stride, process_message)
     }
 
     fn push(
         &mut self,
-        exit: usize,
+        socket_index: usize,
         to: std::net::SocketAddr,
         data: &'d [u8],
         stride: usize,
-        message: &Received<'d>,
+        process_message: &ReceivedMessage<'d>,
     ) -> bool {
-        let Some(Some(batch)) = self.exits.get_mut(exit) else {
-            self.tally.drop(DropReason::NoPath, data.len().div_ceil(stride) as u64);
+        let Some(Some(batch)) = self.egress.get_mut(socket_index) else {
+            self.counts.record_drop(DropReason::NoPath, data.len().div_ceil(stride) as u64);
             return false;
         };
-        batch.push(to, message.ecn, data, stride);
+        batch.push(to, process_message.ecn, data, stride);
         true
     }
 
     /// Sends datagrams on in envelopes; returns whether a socket took them.
-    fn wrapped(
+    fn send_wrapped(
         &mut self,
-        path: Path<'t>,
-        envelope: &Envelope,
+        path: GatewayPath<'t>,
+        handle_envelope: &Envelope,
         data: &[u8],
         stride: usize,
-        message: &Received<'d>,
+        process_message: &ReceivedMessage<'d>,
     ) -> bool {
-        let Some(wrapped) = self.room.wrap(envelope.encode(), data, stride) else {
-            self.tally.drop(DropReason::QueueFull, data.len().div_ceil(stride) as u64);
+        let Some(send_wrapped) = self.cursor.wrap(handle_envelope.encode(), data, stride) else {
+            self.counts.record_drop(DropReason::QueueFull, data.len().div_ceil(stride) as u64);
             return false;
         };
-        self.send(path, wrapped, stride + ENVELOPE_LEN, message)
+        self.send(path, send_wrapped, stride + ENVELOPE_LEN, process_message)
     }
 
-    fn envelope(&mut self, datagram: &'d [u8], source: Option<&'t Arc<Source>>, message: &Received<'d>) {
-        let Ok((envelope, header, packet)) = Envelope::parse(datagram) else {
-            return self.tally.drop(DropReason::Malformed, 1);
+    fn handle_envelope(
+        &mut self,
+        datagram: &'d [u8],
+        source: Option<&'t Arc<AdmittedSource>>,
+        process_message: &ReceivedMessage<'d>,
+    ) {
+        let Ok((handle_envelope, header, packet)) = Envelope::parse(datagram) else {
+            return self.counts.record_drop(DropReason::Malformed, 1);
         };
-        let strangers = &self.worker.shared.strangers;
-        match consider(self.tables, source, (strangers, self.now_ns), &envelope, &header) {
-            Passage::Relay(path, hops) => {
-                if self.wrapped(path, &Envelope { hops, ..envelope }, packet, packet.len(), message) {
-                    self.tally.relayed += 1;
+        let unknown_sources = &self.worker.shared.unknown_sources;
+        match decide_envelope(self.tables, source, (unknown_sources, self.now_ns), &handle_envelope, &header)
+        {
+            EnvelopeAction::Relay(path, hops) => {
+                if self.send_wrapped(
+                    path,
+                    &Envelope { hops, ..handle_envelope },
+                    packet,
+                    packet.len(),
+                    process_message,
+                ) {
+                    self.counts.relayed += 1;
                 }
             }
-            Passage::HandOn(path) => _ = self.send(path, datagram, datagram.len(), message),
-            Passage::Open(Verdict::Own) => {
-                self.own(transit_addr(envelope.origin), None, packet, packet.len(), message);
+            EnvelopeAction::ToSibling(path) => _ = self.send(path, datagram, datagram.len(), process_message),
+            EnvelopeAction::Open(PacketAction::Own) => {
+                self.deliver_locally(
+                    transit_addr(handle_envelope.origin),
+                    None,
+                    packet,
+                    packet.len(),
+                    process_message,
+                );
             }
-            Passage::Open(verdict) => self.dispose(verdict, packet, packet.len(), message),
+            EnvelopeAction::Open(action) => self.dispatch(action, packet, packet.len(), process_message),
         }
     }
 
-    fn probe(&mut self, datagram: &[u8], message: &Received<'_>) {
+    fn handle_probe(&mut self, datagram: &[u8], process_message: &ReceivedMessage<'_>) {
         let Ok(bytes) = <&[u8; PROBE_LEN]>::try_from(datagram) else {
-            return self.tally.drop(DropReason::BadProbe, 1);
+            return self.counts.record_drop(DropReason::BadProbe, 1);
         };
-        let outcome = match self.entry {
-            Entry::Listener(listener) => self.answer(bytes, message, listener),
-            Entry::Link(_) => self.probing.on_answer(self.now, message.from, bytes),
+        let outcome = match self.ingress {
+            IngressSocket::Listener(listener) => self.reply_to_probe(bytes, process_message, listener),
+            IngressSocket::Link(_) => self.prober.on_reply(self.now, process_message.from, bytes),
         };
         if let Err(reason) = outcome {
-            self.tally.drop(reason, 1);
+            self.counts.record_drop(reason, 1);
         }
     }
 
-    fn answer(
+    fn reply_to_probe(
         &mut self,
         bytes: &[u8; PROBE_LEN],
-        message: &Received<'_>,
+        process_message: &ReceivedMessage<'_>,
         listener: usize,
     ) -> Result<(), DropReason> {
         let shared = &self.worker.shared;
         let now_ms = self.now_ns / 1_000_000;
-        let known = self.tables.sources.get(&message.from);
-        if known.is_some_and(|source| !source.probes.take(self.now_ns, 1)) {
+        let known = self.tables.sources.get(&process_message.from);
+        if known.is_some_and(|source| !source.probes.try_acquire(self.now_ns, 1)) {
             return Err(DropReason::RateLimit);
         }
-        let interval = self.pace.interval();
-        let checked = check(self.tables, &shared.cookie_secret, bytes, message.from, interval)
-            .ok_or(DropReason::BadProbe)?;
-        if checked.echoed {
-            self.pace.count(now_ms);
-            let known = known.filter(|source| source.class == checked.class);
+        let interval = self.throttle.interval();
+        let verified =
+            verify_probe(self.tables, &shared.cookie_secret, bytes, process_message.from, interval)
+                .ok_or(DropReason::BadProbe)?;
+        if verified.cookie_echoed {
+            self.throttle.record_reply(now_ms);
+            let known = known.filter(|source| source.class == verified.class);
             if let Some(source) = known {
                 source.last_seen_ms.store(now_ms, Relaxed);
-                source.doubtful.store(checked.deaf, Relaxed);
+                source.suspect.store(verified.misses_replies, Relaxed);
             }
-            if known.is_none() || self.moved(checked.class, message.from) {
+            if known.is_none() || self.has_moved(verified.class, process_message.from) {
                 // a full queue loses nothing: the next probe asks again
-                let _ = shared.events.try_send(Event::Admit {
-                    addr: message.from,
-                    class: checked.class,
+                let _ = shared.events.try_send(AdmissionEvent::Admit {
+                    addr: process_message.from,
+                    class: verified.class,
                     listener,
                 });
             }
         }
         // an answer that cannot be sent is a probe that was not answered
-        if self.worker.listeners[listener].send_to(&checked.answer, message.from).is_ok() {
-            self.tally.probes_answered += 1;
+        if self.worker.listeners[listener].send_to(&verified.reply, process_message.from).is_ok() {
+            self.counts.probes_answered += 1;
         }
         Ok(())
     }
 
     /// The address that packets for the gateway itself came in on, where the socket has one.
-    fn local(&self) -> Option<std::net::IpAddr> {
-        match self.entry {
-            Entry::Listener(index) => {
+    fn local_ip(&self) -> Option<std::net::IpAddr> {
+        match self.ingress {
+            IngressSocket::Listener(index) => {
                 Some(self.worker.listeners[index].local_addr().ip()).filter(|ip| !ip.is_unspecified())
             }
-            Entry::Link(_) => None,
+            IngressSocket::Link(_) => None,
         }
     }
 
     /// Whether the tables deliver to this workload at another address.
-    fn moved(&self, class: Class, from: std::net::SocketAddr) -> bool {
+    fn has_moved(&self, class: SourceClass, from: std::net::SocketAddr) -> bool {
         match class {
-            Class::Workload(workload) => {
+            SourceClass::Workload(workload) => {
                 self.tables.workloads.get(&workload).is_none_or(|source| source.addr != from)
             }
             _ => false,
@@ -419,17 +467,17 @@ impl<'t, 'd> Turn<'t, '_, 'd> {
 
     fn flush(self) {
         let listeners = self.worker.listeners.len();
-        for (exit, batch) in self.exits.into_iter().enumerate() {
+        for (socket_index, batch) in self.egress.into_iter().enumerate() {
             let Some(batch) = batch.filter(|batch| !batch.is_empty()) else { continue };
-            let socket = if exit < listeners {
-                &self.worker.listeners[exit]
+            let socket = if socket_index < listeners {
+                &self.worker.listeners[socket_index]
             } else {
-                &*self.worker.links.sockets[exit / listeners - 1][exit % listeners]
+                &*self.worker.links.sockets[socket_index / listeners - 1][socket_index % listeners]
             };
             let sent = batch.flush(socket);
-            self.tally.packets_out += sent.datagrams;
-            self.tally.messages_out += sent.messages;
-            self.tally.drop(DropReason::SendFailed, sent.lost);
+            self.counts.packets_out += sent.datagrams;
+            self.counts.messages_out += sent.messages;
+            self.counts.record_drop(DropReason::SendFailed, sent.lost);
         }
     }
 }

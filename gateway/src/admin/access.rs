@@ -5,114 +5,124 @@ mod report;
 
 pub(super) use report::report;
 
-use super::api::{AccessAnswer, AccessQuestion, AccessRuleRef, AccessRuling, HttpQuestion};
-use super::authority::whole;
+use super::api::{AccessRuleRef, AccessTestDecision, AccessTestRequest, AccessTestResponse, HttpTestRequest};
+use super::certificate_authority::parse_identity;
 use super::error::ApiError;
-use super::extract::{Body, parse};
-use super::names::{Names, Takes};
-use crate::hub::Hub;
+use super::extract::{JsonBody, parse_field};
+use super::name_check::{NameChecker, NameKind};
+use crate::state::GatewayState;
 use axum::Json;
 use axum::extract::State;
 use axum::http::header::HOST;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use causeway_model::{AccessPolicy, AccessPort, ClaimName, PolicyName, PortKey, ServiceName};
-use causeway_policy::{Caller, Claims, InboundPolicy, Judgement, Operation, Request, Ruling};
+use causeway_policy::{
+    AccessOutcome, AccessRequest, Caller, Claims, InboundDecision, InboundPolicy, Operation,
+};
 
-pub(super) async fn test(
-    State(hub): State<Hub>,
-    Body(question): Body<AccessQuestion>,
-) -> Result<Json<AccessAnswer>, ApiError> {
-    let from = whole(&hub.node.cluster().trust_domain, &question.from)?;
-    let (service, port) = destination(&question.to)?;
-    let catalog = hub.catalog();
-    let (policy, caller) = (hub.inbound_policy(&catalog, &service), Caller::new(from));
-    let judgement = match &question.request {
-        None => policy.judge(&caller, &service, &Operation::Opaque { port }),
+pub(super) async fn test_access(
+    State(state): State<GatewayState>,
+    JsonBody(query): JsonBody<AccessTestRequest>,
+) -> Result<Json<AccessTestResponse>, ApiError> {
+    let from = parse_identity(&state.node.cluster().trust_domain, &query.from)?;
+    let (service, port) = parse_destination(&query.to)?;
+    let catalog = state.catalog();
+    let (policy, caller) = (state.inbound_policy(&catalog, &service), Caller::new(from));
+    let decision = match &query.request {
+        None => policy.authorize(&caller, &service, &Operation::Opaque { port }),
         Some(request) => {
-            let head = Head::of(request)?;
-            let believers = believers(&policy, &service, &head.claims);
-            let request = head.request().believed_by(&believers);
-            policy.judge(&caller, &service, &Operation::Request { port, request })
+            let head = TestRequestHead::from_request(request)?;
+            let trusting = policies_trusting_token(&policy, &service, &head.claims);
+            let request = head.request().trusted_by(&trusting);
+            policy.authorize(&caller, &service, &Operation::Request { port, request })
         }
     };
-    let names = Names::new(&hub);
-    let caller_unknown = names.warn_of_caller("from", &question.from, "the answer is for whoever gets it");
+    let names = NameChecker::new(&state);
+    let caller_unknown = names.check_caller("from", &query.from, "the answer is for whoever gets it");
     let service_unknown =
-        names.warn(Takes::ServiceHere, "to", &service.to_string(), "nobody can call it here");
-    Ok(Json(AccessAnswer {
+        names.check(NameKind::LocalService, "to", &service.to_string(), "nobody can call it here");
+    Ok(Json(AccessTestResponse {
         revision: catalog.revision().0,
         from: caller.id().to_string(),
         to: format!("{service}:{port}"),
-        ruling: shown(&judgement),
-        dry_run: judgement.verdict.and_then(|verdict| verdict.rehearsed).as_ref().map(ruling),
+        ruling: decision_to_api(&decision),
+        dry_run: decision.access.and_then(|verdict| verdict.dry_run).as_ref().map(ruling),
         warnings: caller_unknown.into_iter().chain(service_unknown).collect(),
     }))
 }
 
 /// The policies that believe a token with `claims`: if these do not say who issued it, one that each believes is meant.
-fn believers(policy: &InboundPolicy, service: &ServiceName, claims: &Claims) -> Vec<PolicyName> {
+fn policies_trusting_token(
+    policy: &InboundPolicy,
+    service: &ServiceName,
+    claims: &Claims,
+) -> Vec<PolicyName> {
     let issuers = claims.get("iss");
     let believes = |policy: &AccessPolicy| {
         let mut named = policy.issuers().iter().map(|known| known.issuer.as_str());
         issuers.is_none_or(|issuers| named.any(|name| issuers.iter().any(|issuer| issuer == name)))
     };
-    policy.believers(service).filter(|(_, policy)| believes(policy)).map(|(name, _)| name.clone()).collect()
+    policy
+        .jwt_policies(service)
+        .filter(|(_, policy)| believes(policy))
+        .map(|(name, _)| name.clone())
+        .collect()
 }
 
 /// `SERVICE.NAMESPACE:PORT`.
-fn destination(to: &str) -> Result<(ServiceName, PortKey), ApiError> {
+fn parse_destination(to: &str) -> Result<(ServiceName, PortKey), ApiError> {
     let parts = to.split_once(':');
     let (service, port) = parts.ok_or_else(|| {
         ApiError::invalid("to", "write SERVICE.NAMESPACE:PORT, for example payments.shop:80")
     })?;
-    Ok((parse("to", service)?, parse::<AccessPort>("to", port)?.0))
+    Ok((parse_field("to", service)?, parse_field::<AccessPort>("to", port)?.0))
 }
 
 /// `claims`, if rules could name them.
 fn claims(claims: &Claims) -> Result<Claims, ApiError> {
     for name in claims.keys() {
-        parse::<ClaimName>("request.claims", name)?;
+        parse_field::<ClaimName>("request.claims", name)?;
     }
     Ok(claims.clone())
 }
 
 /// The head of a request that is asked about.
-struct Head {
+struct TestRequestHead {
     method: Method,
     uri: Uri,
     headers: HeaderMap,
     claims: Claims,
 }
 
-impl Head {
-    fn of(question: &HttpQuestion) -> Result<Self, ApiError> {
+impl TestRequestHead {
+    fn from_request(request: &HttpTestRequest) -> Result<Self, ApiError> {
         let mut headers = HeaderMap::new();
-        if let Some(host) = &question.host {
-            headers.insert(HOST, parse("request.host", host)?);
+        if let Some(host) = &request.host {
+            headers.insert(HOST, parse_field("request.host", host)?);
         }
-        for (name, values) in &question.headers {
-            let name: HeaderName = parse("request.headers", name)?;
+        for (name, values) in &request.headers {
+            let name: HeaderName = parse_field("request.headers", name)?;
             for value in values {
-                headers.append(name.clone(), parse::<HeaderValue>("request.headers", value)?);
+                headers.append(name.clone(), parse_field::<HeaderValue>("request.headers", value)?);
             }
         }
         Ok(Self {
-            method: parse("request.method", &question.method)?,
-            uri: parse("request.path", &question.path)?,
+            method: parse_field("request.method", &request.method)?,
+            uri: parse_field("request.path", &request.path)?,
             headers,
-            claims: claims(&question.claims)?,
+            claims: claims(&request.claims)?,
         })
     }
 
-    fn request(&self) -> Request<'_> {
-        Request::new(&self.method, &self.uri, &self.headers, &self.claims)
+    fn request(&self) -> AccessRequest<'_> {
+        AccessRequest::new(&self.method, &self.uri, &self.headers, &self.claims)
     }
 }
 
-fn shown(judgement: &Judgement) -> AccessRuling {
-    match (&judgement.verdict, &judgement.refused) {
-        (Some(verdict), _) => ruling(&verdict.ruling),
-        (None, refused) => AccessRuling {
+fn decision_to_api(decision: &InboundDecision) -> AccessTestDecision {
+    match (&decision.access, &decision.refused) {
+        (Some(verdict), _) => ruling(&verdict.outcome),
+        (None, refused) => AccessTestDecision {
             allowed: refused.is_none(),
             reason: refused.as_ref().map_or("allowed", |refused| refused.reason()).to_owned(),
             message: refused.as_ref().map(ToString::to_string).unwrap_or_default(),
@@ -121,14 +131,14 @@ fn shown(judgement: &Judgement) -> AccessRuling {
     }
 }
 
-fn ruling(ruling: &Ruling) -> AccessRuling {
+fn ruling(ruling: &AccessOutcome) -> AccessTestDecision {
     let rule = ruling.rule().map(|rule| AccessRuleRef {
         policy: rule.policy.to_string(),
         index: rule.index,
         action: rule.action.to_string(),
     });
     let reason = if ruling.is_allowed() { "allowed" } else { "denied" };
-    AccessRuling {
+    AccessTestDecision {
         allowed: ruling.is_allowed(),
         reason: reason.to_owned(),
         message: ruling.to_string(),
@@ -139,22 +149,22 @@ fn ruling(ruling: &Ruling) -> AccessRuling {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hub::fixture::Fixture;
+    use crate::state::fixture::Fixture;
     use causeway_catalog::{CreateToken, ServiceDeclaration, SetAccessPolicy, TokenKind};
     use serde_json::{Value, json};
 
-    async fn ask(fixture: &Fixture, question: Value) -> Result<AccessAnswer, ApiError> {
+    async fn ask(fixture: &Fixture, question: Value) -> Result<AccessTestResponse, ApiError> {
         let question = serde_json::from_value(question).unwrap();
-        test(State(fixture.hub.clone()), Body(question)).await.map(|Json(answer)| answer)
+        test_access(State(fixture.state.clone()), JsonBody(question)).await.map(|Json(answer)| answer)
     }
 
     async fn propose(fixture: &Fixture, command: impl Into<causeway_catalog::CommandBody>) {
-        let proposed = fixture.hub.propose("test", command).await.unwrap();
-        fixture.hub.registry.wait_applied(proposed.revision, crate::hub::fixture::SOON).await.unwrap();
+        let proposed = fixture.state.propose("test", command).await.unwrap();
+        fixture.state.registry.wait_applied(proposed.revision, crate::state::fixture::SOON).await.unwrap();
     }
 
     async fn serve(fixture: &Fixture, service: &str) {
-        let identity = whole(&fixture.hub.node.cluster().trust_domain, "shop/pay").unwrap();
+        let identity = parse_identity(&fixture.state.node.cluster().trust_domain, "shop/pay").unwrap();
         let ports = vec!["80/http".parse().unwrap()].try_into().unwrap();
         let services = vec![ServiceDeclaration { name: service.parse().unwrap(), ports }];
         let token = CreateToken {

@@ -2,42 +2,43 @@
 //!
 //! | method and path | body | answer |
 //! | --- | --- | --- |
-//! | `GET /v1/status` | | [`Status`] |
+//! | `GET /v1/status` | | [`StatusResponse`] |
 //! | `GET /v1/services` ([`ServiceQuery`]) | | [`ServicePage`], or with `watch=true` lines of [`ServiceEvent`] |
 //! | `GET /v1/services/SERVICE.NAMESPACE` | | [`ServiceDetail`] |
-//! | `GET /v1/workloads` | | list of [`Workload`] |
-//! | `GET /v1/resolve/SERVICE.NAMESPACE` | | [`Service`] |
-//! | `GET /v1/gateways`, `GET /v1/gateways/NODE`, `DELETE /v1/gateways/NODE` | | list of [`Gateway`]; [`Gateway`]; `{}` |
-//! | `PUT /v1/gateways/NODE/drain` | [`Drain`] | [`Gateway`] |
-//! | `GET /v1/tokens`, `POST /v1/tokens` | [`CreateToken`] | list of [`Token`]; [`CreatedToken`] |
+//! | `GET /v1/workloads` | | list of [`WorkloadInfo`] |
+//! | `GET /v1/resolve/SERVICE.NAMESPACE` | | [`ServiceInfo`] |
+//! | `GET /v1/gateways`, `GET /v1/gateways/NODE`, `DELETE /v1/gateways/NODE` | | list of [`GatewayDetail`]; [`GatewayDetail`]; `{}` |
+//! | `PUT /v1/gateways/NODE/drain` | [`DrainRequest`] | [`GatewayDetail`] |
+//! | `GET /v1/tokens`, `POST /v1/tokens` | [`CreateTokenRequest`] | list of [`TokenInfo`]; [`CreatedToken`] |
 //! | `DELETE /v1/tokens/ID` | | `{}` |
-//! | `GET /v1/links`, `GET /v1/links/CLUSTER`, `DELETE /v1/links/CLUSTER` | | list of [`Link`]; [`Link`]; `{}` |
-//! | `PUT /v1/links/CLUSTER/pause`, `PUT /v1/links/CLUSTER/policy` | [`Pause`]; [`LinkPolicy`] | [`Link`] |
-//! | `POST /v1/links/invite` | [`Invite`] | [`CreatedToken`] |
-//! | `POST /v1/links/accept` | [`Accept`] | [`Link`] |
-//! | `GET /v1/exports?consistent=true` | | list of [`Export`] that has every change that was made before |
-//! | `GET /v1/exports`, `PUT /v1/exports/SERVICE` | [`ExportTo`] | list of [`Export`]; [`Export`] |
+//! | `GET /v1/links`, `GET /v1/links/CLUSTER`, `DELETE /v1/links/CLUSTER` | | list of [`LinkInfo`]; [`LinkInfo`]; `{}` |
+//! | `PUT /v1/links/CLUSTER/pause`, `PUT /v1/links/CLUSTER/policy` | [`PauseRequest`]; [`LinkPolicyRequest`] | [`LinkInfo`] |
+//! | `POST /v1/links/invite` | [`InviteRequest`] | [`CreatedToken`] |
+//! | `POST /v1/links/accept` | [`AcceptInviteRequest`] | [`LinkInfo`] |
+//! | `GET /v1/exports?consistent=true` | | list of [`ExportInfo`] that has every change that was made before |
+//! | `GET /v1/exports`, `PUT /v1/exports/SERVICE` | [`ExportRequest`] | list of [`ExportInfo`]; [`ExportInfo`] |
 //! | `DELETE /v1/exports/SERVICE?from=CLUSTER` | | `{}` |
 //! | `GET /v1/backup` | | the registry, as a file for `causeway restore` |
-//! | `GET /v1/ca` | | [`Ca`] |
-//! | `POST /v1/ca/rotate`, `POST /v1/ca/activate`, `DELETE /v1/ca/roots/FINGERPRINT` | [`Rotate`] | [`Rotated`]; `{}` |
-//! | `GET /v1/revocations`, `POST /v1/revocations` | [`Revoke`] | list of [`Revocation`]; the same, those that were made |
+//! | `GET /v1/ca` | | [`CaInfo`] |
+//! | `POST /v1/ca/rotate`, `POST /v1/ca/activate`, `DELETE /v1/ca/roots/FINGERPRINT` | [`RotateRequest`] | [`RotateResponse`]; `{}` |
+//! | `GET /v1/revocations`, `POST /v1/revocations` | [`RevokeRequest`] | list of [`RevocationInfo`]; the same, those that were made |
 //! | `DELETE /v1/revocations?subject=SUBJECT` | | `{}` |
-//! | `GET /v1/check` | | list of [`Check`] |
-//! | `GET /v1/audit` ([`AuditQuery`]) | | list of [`AuditEntry`], the newest first |
-//! | `GET /v1/credentials`, `POST /v1/credentials` | [`CreateCredential`] | list of [`Credential`]; [`CreatedCredential`] |
+//! | `GET /v1/check` | | list of [`CheckResult`] |
+//! | `GET /v1/audit` ([`AuditQuery`]) | | list of [`AuditEntryInfo`], the newest first |
+//! | `GET /v1/credentials`, `POST /v1/credentials` | [`CreateCredentialRequest`] | list of [`CredentialInfo`]; [`CreatedCredential`] |
 //! | `DELETE /v1/credentials/NAME` | | `{}` |
-//! | `POST /v1/access/test` | [`AccessQuestion`] | [`AccessAnswer`] |
+//! | `POST /v1/access/test` | [`AccessTestRequest`] | [`AccessTestResponse`] |
 //! | `GET /v1/access/report` | | [`AccessReport`] |
-//! | `POST /v1/apply` | [`Apply`], at most 16 MiB and 50,000 documents | [`Applied`]; [`ApplyProblem`] when it fails |
-//! | `PUT /v1/advertised` | [`Advertised`] | `{}` |
-//! | `PUT /v1/assignments`, `PATCH /v1/assignments` | [`Assignments`], at most 16 MiB | `{}` |
-//! | `GET /v1/descriptions`, `PUT /v1/descriptions` | [`Descriptions`], at most 16 MiB | [`PeerDescriptions`]; `{}` |
+//! | `POST /v1/apply` | [`ApplyRequest`], at most 16 MiB and 50,000 documents | [`ApplyResponse`]; [`ApplyProblem`] when it fails |
+//! | `PUT /v1/advertised` | [`AdvertiseRequest`] | `{}` |
+//! | `PUT /v1/assignments`, `PATCH /v1/assignments` | [`AssignmentsRequest`], at most 16 MiB | `{}` |
+//! | `GET /v1/descriptions`, `PUT /v1/descriptions` | [`DescriptionsRequest`], at most 16 MiB | [`PeerDescriptions`]; `{}` |
 //! | `GET /v1/resources/KIND` ([`ResourceQuery`]) | | [`ResourcePage`] |
-//! | `GET /v1/resources/KIND/NAME`, `DELETE /v1/resources/KIND/NAME` | | [`Document`]; `{}` |
+//! | `GET /v1/resources/KIND/NAME`, `DELETE /v1/resources/KIND/NAME` | | [`ResourceDocument`]; `{}` |
 //!
-//! Every request carries `Authorization: Bearer CREDENTIAL`. What the credential's role does not allow is answered with status 403. A request that fails is answered by [`Problem`] with a status of 4xx
-//! or 5xx.
+//! Every request carries `Authorization: Bearer CREDENTIAL`. What the credential's role does not
+//! allow is answered with status 403. A request that fails is answered by [`ApiProblem`] with a
+//! status of 4xx or 5xx.
 
 mod access;
 mod assignments;
@@ -48,19 +49,21 @@ mod services;
 
 pub use super::resources::{check as check_documents, kinds};
 pub use access::{
-    AccessAnswer, AccessQuestion, AccessReport, AccessRuleRef, AccessRuling, DryRunPolicy, DryRunRefusal,
-    HttpQuestion,
+    AccessReport, AccessRuleRef, AccessTestDecision, AccessTestRequest, AccessTestResponse, DryRunPolicyInfo,
+    DryRunRefusalInfo, HttpTestRequest,
 };
-pub use assignments::{AssignedListener, AssignedPort, AssignedService, Assignments};
-pub use descriptions::{Descriptions, PeerDescriptions};
-pub use operators::{AuditEntry, AuditQuery, CreateCredential, CreatedCredential, Credential};
+pub use assignments::{AssignmentsRequest, ListenerAssignment, PortAssignment, ServiceAssignment};
+pub use descriptions::{DescriptionsRequest, PeerDescriptions};
+pub use operators::{AuditEntryInfo, AuditQuery, CreateCredentialRequest, CreatedCredential, CredentialInfo};
 pub use resources::{
-    API_VERSION, Action, Applied, AppliedDocument, Apply, ApplyProblem, Document, FieldChange, KindInfo,
-    MAX_DOCUMENTS, Metadata, Mistake, Progress, ResourcePage, ResourceQuery,
+    API_VERSION, AppliedDocument, ApplyAction, ApplyProblem, ApplyProgress, ApplyRequest, ApplyResponse,
+    DocumentError, FieldChange, KindInfo, MAX_DOCUMENTS, ResourceDocument, ResourceMetadata, ResourcePage,
+    ResourceQuery,
 };
 pub use services::{
-    Endpoint, HealthIs, LeftOut, Offer, OfferDetail, OfferOrigin, PathGateway, Service, ServiceDetail,
-    ServiceEvent, ServiceLink, ServicePage, ServiceQuery, ServiceVip, SortBy, SortKey,
+    EndpointInfo, ExcludedOffer, OfferDetail, OfferHealth, OfferInfo, OfferOrigin, PathGateway,
+    ServiceDetail, ServiceEvent, ServiceInfo, ServiceLink, ServiceOrder, ServicePage, ServiceQuery,
+    ServiceSortKey, ServiceVip,
 };
 
 use serde::{Deserialize, Serialize};
@@ -71,7 +74,7 @@ pub const MAX_TOKEN_USES: u32 = 100_000;
 
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Problem {
+pub struct ApiProblem {
     /// A stable word.
     pub reason: String,
     /// For the operator: name, value, cause, way out.
@@ -80,7 +83,7 @@ pub struct Problem {
 
 /// Something that was accepted, and that is probably not what was meant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Warning {
+pub struct ApiWarning {
     /// A stable word: `name-unknown`, `service-imported` for a service that only linked clusters have, or
     /// `protocol-differs` for a port that is declared with another protocol.
     pub reason: String,
@@ -97,7 +100,7 @@ pub struct Warning {
 
 /// A gateway and its cluster at a glance.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Status {
+pub struct StatusResponse {
     /// The cluster's name.
     pub cluster: String,
     /// Its id.
@@ -128,7 +131,7 @@ pub struct Status {
     #[serde(default)]
     pub advertised: Vec<String>,
     /// The registry.
-    pub registry: Registry,
+    pub registry: RegistryInfo,
     /// Sidecars attached to this gateway.
     pub attached: u64,
     /// Live workloads in the cluster.
@@ -138,16 +141,16 @@ pub struct Status {
     /// Services imported over links.
     pub imports: u64,
     /// Links, in short.
-    pub links: Vec<LinkState>,
+    pub links: Vec<LinkSummary>,
     /// Packets: received, forwarded, dropped.
-    pub packets: Packets,
+    pub packets: PacketTotals,
     /// When this gateway's SVID ends, in seconds since 1970.
     pub svid_expires_at: u64,
 }
 
 /// The registry's state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Registry {
+pub struct RegistryInfo {
     /// `leader`, `follower`, `learner` or `candidate`.
     pub role: String,
     /// The leader, if there is one.
@@ -166,7 +169,7 @@ pub struct Registry {
 
 /// The forwarder's counters.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Packets {
+pub struct PacketTotals {
     /// Received.
     pub received: u64,
     /// Sent on.
@@ -177,10 +180,10 @@ pub struct Packets {
 
 /// Whether a link works.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct LinkState {
+pub struct LinkSummary {
     /// The linked cluster.
     pub cluster: String,
-    /// As in [`Link::state`].
+    /// As in [`LinkInfo::state`].
     pub state: String,
     /// For how long it has been silent, in seconds.
     pub stale_for: Option<u64>,
@@ -188,7 +191,7 @@ pub struct LinkState {
 
 /// A live workload of the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Workload {
+pub struct WorkloadInfo {
     /// The instance.
     pub id: String,
     /// Its SPIFFE ID.
@@ -209,7 +212,7 @@ pub struct Workload {
 
 /// A gateway of the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Gateway {
+pub struct GatewayDetail {
     /// Its node id.
     pub node: String,
     /// What people call it; several may have the same name.
@@ -250,7 +253,7 @@ pub struct Gateway {
 /// Where the gateway that is asked is reached from now on, in place of what its configuration says. It forgets that when it stops.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Advertised {
+pub struct AdvertiseRequest {
     /// By gateways of linked clusters: `HOST:PORT`.
     pub link: Vec<String>,
 }
@@ -258,7 +261,7 @@ pub struct Advertised {
 /// Takes a gateway out of use, or into use again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Drain {
+pub struct DrainRequest {
     /// Out of use, or in use.
     pub draining: bool,
 }
@@ -266,7 +269,7 @@ pub struct Drain {
 /// A token to be made.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct CreateToken {
+pub struct CreateTokenRequest {
     /// `workload`, `gateway` or `forwarder`.
     pub role: String,
     /// The services it may serve: `SERVICE.NAMESPACE`, or `SERVICE.NAMESPACE:PORT[/PROTOCOL],...` to declare ports.
@@ -297,12 +300,12 @@ pub struct CreatedToken {
     pub expires_at: u64,
     /// Names in the request that are probably mistaken.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<Warning>,
+    pub warnings: Vec<ApiWarning>,
 }
 
 /// A token in the registry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Token {
+pub struct TokenInfo {
     /// Its id.
     pub id: String,
     /// `workload`, `gateway`, `forwarder` or `link`.
@@ -322,7 +325,7 @@ pub struct Token {
 /// An invitation to link.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Invite {
+pub struct InviteRequest {
     /// The only cluster that may accept.
     #[serde(default)]
     pub for_cluster: Option<String>,
@@ -334,7 +337,7 @@ pub struct Invite {
 /// The acceptance of an invitation.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Accept {
+pub struct AcceptInviteRequest {
     /// The token.
     pub token: String,
     /// Namespaces in which the peer's services join local ones of the same name; all unless given.
@@ -344,7 +347,7 @@ pub struct Accept {
 
 /// A link.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Link {
+pub struct LinkInfo {
     /// The linked cluster.
     pub cluster: String,
     /// Its id.
@@ -367,7 +370,7 @@ pub struct Link {
     /// Offers of it that were refused, and why: the newest 20.
     pub refused: Vec<String>,
     /// Its gateways and the paths to them.
-    pub gateways: Vec<LinkGateway>,
+    pub gateways: Vec<LinkGatewayInfo>,
     /// SHA-256 of its root certificates.
     pub roots: Vec<String>,
     /// Its release, as last said.
@@ -379,7 +382,7 @@ pub struct Link {
     /// Namespaces in which the peer's services join local ones of the same name; `*` stands for all.
     pub merge_namespaces: Vec<String>,
     /// What becomes of the peer's services while the link is silent.
-    pub stale: Stale,
+    pub stale: StalePolicyInfo,
     /// Whether traffic between this peer and others may pass through this cluster, and traffic of this cluster through the peer.
     pub transit: bool,
     /// The clusters that its traffic passes through, by name where they are linked and else by id; empty while it is reached directly,
@@ -388,13 +391,13 @@ pub struct Link {
     pub via: Vec<String>,
     /// Names in the request that are probably mistaken; only in the answer to one that changes the link.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<Warning>,
+    pub warnings: Vec<ApiWarning>,
 }
 
 /// What becomes of a peer's services while its link is silent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub enum Stale {
+pub enum StalePolicyInfo {
     /// They are used when nobody else offers them.
     ServeLast,
     /// So they are for a while, and then not at all.
@@ -410,7 +413,7 @@ pub enum Stale {
 /// Pauses a link, or resumes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Pause {
+pub struct PauseRequest {
     /// Paused, or not.
     pub paused: bool,
 }
@@ -418,13 +421,13 @@ pub struct Pause {
 /// How the services of a linked cluster are used; what is not given stays as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct LinkPolicy {
+pub struct LinkPolicyRequest {
     /// Namespaces in which its services join local ones of the same name; `*` stands for all.
     #[serde(default)]
     pub merge_namespaces: Option<Vec<String>>,
     /// What becomes of them while the link is silent.
     #[serde(default)]
-    pub stale: Option<Stale>,
+    pub stale: Option<StalePolicyInfo>,
     /// Whether traffic between it and others may pass through this cluster, and traffic of this cluster through it.
     #[serde(default)]
     pub transit: Option<bool>,
@@ -432,7 +435,7 @@ pub struct LinkPolicy {
 
 /// A gateway of a linked cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct LinkGateway {
+pub struct LinkGatewayInfo {
     /// Its node id.
     pub node: String,
     /// Its address.
@@ -457,7 +460,7 @@ pub struct LinkGateway {
 /// To whom a service is exported.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ExportTo {
+pub struct ExportRequest {
     /// The clusters; nothing means every linked one.
     #[serde(default)]
     pub to: Option<Vec<String>>,
@@ -465,7 +468,7 @@ pub struct ExportTo {
 
 /// An export.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Export {
+pub struct ExportInfo {
     /// The service.
     pub service: String,
     /// Its handle.
@@ -476,12 +479,12 @@ pub struct Export {
     pub not_linked: Vec<String>,
     /// Names in the request that are probably mistaken; only in the answer to one that exports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<Warning>,
+    pub warnings: Vec<ApiWarning>,
 }
 
 /// One thing that `check` looked at.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Check {
+pub struct CheckResult {
     /// What.
     pub name: String,
     /// `ok`, `warning` or `failed`.
@@ -496,7 +499,7 @@ pub struct Check {
 
 /// The cluster's certificate authority.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ca {
+pub struct CaInfo {
     /// The trust domain.
     pub trust_domain: String,
     /// Where the cluster is and by which roots its gateways are known, for `causeway sidecar --pin`. No secret; nothing while no gateway
@@ -504,7 +507,7 @@ pub struct Ca {
     #[serde(default)]
     pub pin: Option<String>,
     /// The roots that are trusted, the one that signs first.
-    pub roots: Vec<CaRoot>,
+    pub roots: Vec<CaRootInfo>,
     /// SHA-256 of the certificates between the root and what it signs.
     pub intermediates: Vec<String>,
     /// When the present signer began, in seconds since 1970.
@@ -519,7 +522,7 @@ pub struct Ca {
 
 /// A root certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CaRoot {
+pub struct CaRootInfo {
     /// Its SHA-256.
     pub fingerprint: String,
     /// `signing`, `announced` (trusted, signs nothing yet) or `kept` (older, still trusted).
@@ -535,7 +538,7 @@ pub struct CaRoot {
 /// Begins a rotation of the root.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Rotate {
+pub struct RotateRequest {
     /// For how long, in seconds, the older root stays trusted after nobody who is connected has a certificate of it; 25 hours
     /// unless given, at most 90 days.
     #[serde(default)]
@@ -550,7 +553,7 @@ pub struct Rotate {
 
 /// A rotation has begun.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rotated {
+pub struct RotateResponse {
     /// SHA-256 of the announced root.
     pub root: String,
 }
@@ -558,7 +561,7 @@ pub struct Rotated {
 /// Revokes the certificates of one subject: one of the fields is given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Revoke {
+pub struct RevokeRequest {
     /// All certificates of this identity that were issued until now: a SPIFFE ID, or `NAMESPACE/ACCOUNT`.
     #[serde(default)]
     pub identity: Option<String>,
@@ -572,7 +575,7 @@ pub struct Revoke {
 
 /// A revocation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Revocation {
+pub struct RevocationInfo {
     /// A SPIFFE ID, or `key:` and a SHA-256.
     pub subject: String,
     /// Certificates that were issued in this second or before are refused, in seconds since 1970.
@@ -583,5 +586,5 @@ pub struct Revocation {
     pub by: String,
     /// Names in the request that are probably mistaken; only in the answer to one that revokes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<Warning>,
+    pub warnings: Vec<ApiWarning>,
 }

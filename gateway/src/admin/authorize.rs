@@ -1,9 +1,9 @@
 //! Who asks, and whether their role lets them: the bearer credential of each request.
 
-use super::credentials::{SHARED, shared};
+use super::credentials::{SHARED_NAME, shared_token};
 use super::error::ApiError;
-use super::purpose;
-use crate::hub::Hub;
+use super::request_description;
+use crate::state::GatewayState;
 use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
@@ -15,11 +15,11 @@ use std::sync::Arc;
 use subtle::ConstantTimeEq;
 
 /// How the credentials of persons begin.
-const PREFIX: &str = "cwo1_";
+const CREDENTIAL_PREFIX: &str = "cwo1_";
 
 /// Who asks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Operator {
+pub(super) struct AdminPrincipal {
     /// For the audit.
     pub(super) name: String,
     pub(super) role: OperatorRole,
@@ -27,19 +27,19 @@ pub(super) struct Operator {
     pub(super) is_shared: bool,
 }
 
-impl Operator {
+impl AdminPrincipal {
     /// Whoever has the credential that gateways write into contexts.
     pub(super) fn shared() -> Self {
-        Self { name: SHARED.to_owned(), role: OperatorRole::Admin, is_shared: true }
+        Self { name: SHARED_NAME.to_owned(), role: OperatorRole::Admin, is_shared: true }
     }
 
     /// Refuses `what` when the role is less than `needed`.
-    pub(super) fn check(&self, needed: OperatorRole, what: &str) -> Result<(), ApiError> {
-        if self.role >= needed {
+    pub(super) fn require_role(&self, required: OperatorRole, action: &str) -> Result<(), ApiError> {
+        if self.role >= required {
             return Ok(());
         }
         let message = format!(
-            "{what} needs the role {needed}, and the credential of {} that you use has the role {}: ask an admin of the cluster for another one \
+            "{action} needs the role {required}, and the credential of {} that you use has the role {}: ask an admin of the cluster for another one \
              (`causeway credential create`), and give its file with --credential",
             self.name, self.role
         );
@@ -48,49 +48,49 @@ impl Operator {
 }
 
 /// Whose credential it is that a request shows; nobody's if it is not good.
-pub(super) type Identify = Arc<dyn Fn(&str) -> Option<Operator> + Send + Sync>;
+pub(super) type AdminAuthenticator = Arc<dyn Fn(&str) -> Option<AdminPrincipal> + Send + Sync>;
 
 /// Knows the credentials of the cluster; `first` is the shared one until it is replaced.
-pub(super) fn identify(hub: Hub, first: String) -> Identify {
-    Arc::new(move |shown: &str| {
-        let catalog = hub.catalog();
-        let shared = shared_credential(&hub, &catalog, &first);
-        if is_same(shown, &shared) {
-            return Some(Operator::shared());
+pub(super) fn authenticator(state: GatewayState, initial: String) -> AdminAuthenticator {
+    Arc::new(move |presented: &str| {
+        let catalog = state.catalog();
+        let shared = shared_credential(&state, &catalog, &initial);
+        if credentials_match(presented, &shared) {
+            return Some(AdminPrincipal::shared());
         }
-        person(&catalog, shown, causeway_runtime::clock::unix_now())
+        authenticate_named(&catalog, presented, causeway_runtime::clock::unix_now())
     })
 }
 
 /// The credential that gateways write into contexts now.
-pub(crate) fn shared_credential(hub: &Hub, catalog: &Catalog, first: &str) -> String {
-    let Some(replacement) = shared(catalog) else { return first.to_owned() };
+pub(crate) fn shared_credential(state: &GatewayState, catalog: &Catalog, initial: &str) -> String {
+    let Some(replacement) = shared_token(catalog) else { return initial.to_owned() };
     // without a seal key there is none, and an empty one lets nobody in
-    hub.node.credential_of(&replacement.id.0).unwrap_or_default()
+    state.node.credential_for(&replacement.id.0).unwrap_or_default()
 }
 
 /// Whether `shown` is `credential`. How long the comparison takes says nothing of where the two differ.
-pub(super) fn is_same(shown: &str, credential: &str) -> bool {
-    !credential.is_empty() && bool::from(shown.as_bytes().ct_eq(credential.as_bytes()))
+pub(super) fn credentials_match(presented: &str, credential: &str) -> bool {
+    !credential.is_empty() && bool::from(presented.as_bytes().ct_eq(credential.as_bytes()))
 }
 
 /// The person whose credential `shown` is.
-fn person(catalog: &Catalog, shown: &str, now: u64) -> Option<Operator> {
-    let (id, secret) = parsed(shown)?;
+fn authenticate_named(catalog: &Catalog, presented: &str, now: u64) -> Option<AdminPrincipal> {
+    let (id, secret) = parse_credential(presented)?;
     let token = catalog.token(id)?;
     let TokenKind::Operator { name, role } = &token.kind else { return None };
     let is_known = bool::from(token.verifier.0.ct_eq(&secret_hash(&secret)));
-    let good = is_known && token.check(now).is_ok();
-    good.then(|| Operator { name: name.to_string(), role: *role, is_shared: false })
+    let is_valid = is_known && token.check(now).is_ok();
+    is_valid.then(|| AdminPrincipal { name: name.to_string(), role: *role, is_shared: false })
 }
 
 /// A credential as text.
-pub(super) fn written(id: TokenId, secret: &[u8; 32]) -> String {
-    format!("{PREFIX}{id}_{}", HEXLOWER.encode(secret))
+pub(super) fn format_credential(id: TokenId, secret: &[u8; 32]) -> String {
+    format!("{CREDENTIAL_PREFIX}{id}_{}", HEXLOWER.encode(secret))
 }
 
-fn parsed(text: &str) -> Option<(TokenId, [u8; 32])> {
-    let (id, secret) = text.strip_prefix(PREFIX)?.split_once('_')?;
+fn parse_credential(text: &str) -> Option<(TokenId, [u8; 32])> {
+    let (id, secret) = text.strip_prefix(CREDENTIAL_PREFIX)?.split_once('_')?;
     Some((id.parse().ok()?, HEXLOWER.decode(secret.as_bytes()).ok()?.try_into().ok()?))
 }
 
@@ -100,25 +100,27 @@ pub(super) fn secret_hash(secret: &[u8; 32]) -> [u8; 32] {
 }
 
 /// The credential that the request shows.
-pub(super) fn bearer(headers: &HeaderMap) -> Option<&str> {
+pub(super) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     let mut given = headers.get_all(AUTHORIZATION).iter();
     let (Some(value), None) = (given.next(), given.next()) else { return None };
-    let (scheme, shown) = value.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| shown.trim())
+    let (scheme, presented) = value.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| presented.trim())
 }
 
 /// Lets a request pass that shows a good credential whose role is enough, and tells the handler who it is.
 pub(super) async fn authorize(
-    State(identify): State<Identify>,
+    State(identify): State<AdminAuthenticator>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    let Some(operator) = bearer(request.headers()).and_then(|shown| identify(shown)) else {
+    let Some(operator) = bearer_token(request.headers()).and_then(|presented| identify(presented)) else {
         tracing::debug!(path = request.uri().path(), "a request to the admin API without a good credential");
         return unauthorized();
     };
     let (method, path) = (request.method(), request.uri().path());
-    if let Err(error) = operator.check(needed(method, path), &purpose::of(method, path)) {
+    if let Err(error) =
+        operator.require_role(required_role(method, path), &request_description::describe(method, path))
+    {
         return error.into_response();
     }
     request.extensions_mut().insert(operator);
@@ -139,11 +141,11 @@ fn unauthorized() -> Response {
 }
 
 /// The least role for a request, as far as its path says. Handlers ask for more where it depends on what is changed: tokens and documents.
-fn needed(method: &Method, path: &str) -> OperatorRole {
+fn required_role(method: &Method, path: &str) -> OperatorRole {
     /// Posts that only ask. Documents may be sent to see what they would change.
-    const QUESTIONS: [&str; 2] = ["/v1/access/test", "/v1/apply"];
+    const READ_ONLY_POSTS: [&str; 2] = ["/v1/access/test", "/v1/apply"];
     /// What operators change. All else is whom the cluster trusts, or has its keys.
-    const SERVICES: [&str; 6] = [
+    const OPERATOR_PATHS: [&str; 6] = [
         "/v1/exports/",
         "/v1/tokens",
         "/v1/revocations",
@@ -154,8 +156,8 @@ fn needed(method: &Method, path: &str) -> OperatorRole {
     let reads = matches!(*method, Method::GET | Method::HEAD);
     match path {
         "/v1/backup" => OperatorRole::Admin,
-        path if reads || QUESTIONS.contains(&path) => OperatorRole::Viewer,
-        path if SERVICES.iter().any(|below| path.starts_with(below)) => OperatorRole::Operator,
+        path if reads || READ_ONLY_POSTS.contains(&path) => OperatorRole::Viewer,
+        path if OPERATOR_PATHS.iter().any(|prefix| path.starts_with(prefix)) => OperatorRole::Operator,
         _ => OperatorRole::Admin,
     }
 }
@@ -186,17 +188,17 @@ mod tests {
             ("POST /v1/what-comes-later", Admin),
         ] {
             let (method, path) = request.split_once(' ').unwrap();
-            assert_eq!(needed(&method.parse().unwrap(), path), role, "{request}");
+            assert_eq!(required_role(&method.parse().unwrap(), path), role, "{request}");
         }
     }
 
     #[test]
     fn a_credential_is_read_as_it_is_written() {
         let (id, secret) = (TokenId([7; 8]), [9; 32]);
-        let text = written(id, &secret);
-        assert_eq!(parsed(&text), Some((id, secret)));
+        let text = format_credential(id, &secret);
+        assert_eq!(parse_credential(&text), Some((id, secret)));
         for wrong in ["", "cwo1_", "cwo1_07_09", &text[1..], &text[..text.len() - 1]] {
-            assert_eq!(parsed(wrong), None, "{wrong}");
+            assert_eq!(parse_credential(wrong), None, "{wrong}");
         }
     }
 }

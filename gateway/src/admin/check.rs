@@ -1,166 +1,183 @@
-//! `/v1/check`: what an experienced operator would look at first, with the likely cause and what to do.
+//! `/v1/check`: what an experienced operator would look at first, with the likely cause and what to
+//! do.
 //!
-//! Each thing that is looked at is a pure function from what was read to a [`Check`], in a file for each topic; this one reads.
-//! What a gateway cannot know is said to be unknown, not to be fine.
+//! Each thing that is looked at is a pure function from what was read to a [`CheckResult`], in a
+//! file for each topic; this one reads. What a gateway cannot know is said to be unknown, not to be
+//! fine.
 
+mod advertised_address;
 mod attestors;
 mod certificates;
 mod disk;
-mod exposed;
-mod health;
 mod host;
 mod imports;
-mod names;
-mod namesakes;
-mod packets;
-mod paths;
+mod link_paths;
+mod lost_sidecars;
+mod packet_drops;
+mod policy_bypass;
 mod registry;
 mod releases;
+mod service_health;
 mod siblings;
-mod sidecars;
 mod trust;
+mod unknown_names;
 
-use super::api::Check;
-use super::called;
-use super::findings::{counted, failed, listed, ok, spell, warning};
-use super::status::unix;
-use crate::hub::Hub;
-use crate::{authority, links};
+use super::api::CheckResult;
+use super::findings::{failed, format_rough_duration, join_limited, ok, pluralize, warning};
+use super::gateway_names;
+use super::status::unix_secs;
+use crate::state::GatewayState;
+use crate::{ca_rotation, links};
 use axum::Json;
 use axum::extract::State;
-use causeway_catalog::{Catalog, DrainGateway, Link};
-use causeway_federation::path::{GatewayId, Verdict};
+use causeway_catalog::{Catalog, DrainGateway, LinkRecord};
+use causeway_federation::path_health::{GatewayId, PairConnectivity};
 use causeway_identity::{CertificateDer, not_after};
 use causeway_model::{AccessMode, ClusterId, GatewayRole, NodeId, ServiceName};
 use causeway_store::{ProposeError, RegistryStatus};
-use siblings::Use;
+use siblings::SiblingMode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
 
 /// How many imports are looked at for contradictions: with more the answer would take seconds.
-const MAX_LOOKED: usize = 20_000;
+const MAX_IMPORTS_SCANNED: usize = 20_000;
 /// How many of them at a time, while others wait for the soft state.
-const PAGE: usize = 128;
+const IMPORT_PAGE_SIZE: usize = 128;
 
-pub(super) async fn run(State(hub): State<Hub>) -> Json<Vec<Check>> {
-    let (current, occupant) = tokio::join!(hub.registry.current(), hub.node.occupant());
+pub(super) async fn run(State(state): State<GatewayState>) -> Json<Vec<CheckResult>> {
+    let (current, occupant) = tokio::join!(state.registry.current(), state.node.find_occupant());
     let current = current.map(drop);
     let now = Instant::now();
-    let mut checks = registry(&hub, &current, now);
-    checks.extend([disk::writes(hub.disk.dir(), &hub.disk.tried(), now), disk::room(hub.disk.dir())]);
-    checks.extend(certificates(&hub));
-    checks.extend(trust(&hub, now));
-    checks.extend([clock(&hub, now), host::path_mtu()]);
-    let sockets = hub.forwarder.sockets();
+    let mut checks = check_registry(&state, &current, now);
+    checks.extend([
+        disk::writable(state.disk.dir(), &state.disk.status(), now),
+        disk::available(state.disk.dir()),
+    ]);
+    checks.extend(check_certificates(&state));
+    checks.extend(check_trust(&state, now));
+    checks.extend([local_time(&state, now), host::path_mtu()]);
+    let sockets = state.forwarder.sockets();
     checks.extend(host::buffers(sockets.receive_buffer, sockets.send_buffer));
-    checks.extend(siblings(&hub, now));
-    checks.extend(links(&hub));
-    checks.extend([services(&hub), exposed(&hub)]);
-    checks.extend(attestors(&hub));
-    checks.extend(imported(&hub).await);
-    checks.extend(over_cap(&hub));
-    checks.push(names(&hub).await);
-    checks.extend([releases(&hub), sidecars(&hub, now)]);
-    checks.extend(occupant.map(|occupant| namesakes::check(hub.node.cluster(), &occupant)));
-    checks.extend(packets::check(&hub.forwarder.totals()));
-    called::by_name(&hub.catalog(), &mut checks);
+    checks.extend(check_siblings(&state, now));
+    checks.extend(check_links(&state));
+    checks.extend([check_services(&state), exposed(&state)]);
+    checks.extend(check_attestors(&state));
+    checks.extend(check_imports(&state).await);
+    checks.extend(check_import_limits(&state));
+    checks.push(check_names(&state).await);
+    checks.extend([check_releases(&state), check_lost_sidecars(&state, now)]);
+    checks.extend(occupant.map(|occupant| advertised_address::check(state.node.cluster(), &occupant)));
+    checks.extend(packet_drops::check(&state.forwarder.totals()));
+    gateway_names::add_to_checks(&state.catalog(), &mut checks);
     Json(checks)
 }
 
-fn registry(hub: &Hub, current: &Result<(), ProposeError>, now: Instant) -> Vec<Check> {
-    let (status, catalog) = (hub.registry.status(), hub.catalog());
+fn check_registry(
+    state: &GatewayState,
+    current: &Result<(), ProposeError>,
+    now: Instant,
+) -> Vec<CheckResult> {
+    let (status, catalog) = (state.registry.status(), state.catalog());
     let able = |node: NodeId| {
         let facts = catalog.gateway(node);
         facts.is_some_and(|facts| facts.role == GatewayRole::Gateway) && !catalog.is_draining(node)
     };
     let able = catalog.gateways().filter(|facts| able(facts.node)).count();
-    let (silent, recover) = (silent(hub, &status, now), hub.node.recover_command());
-    let lag = hub.soft().behind.lag(now, status.applied);
-    let heard = registry::Voters { silent: &silent, able, recover: &recover };
+    let (unresponsive, recover) = (unresponsive_members(state, &status, now), state.node.recover_command());
+    let lag = state.soft().lag.lag(now, status.applied);
+    let voters = registry::VoterHealth { unresponsive: &unresponsive, eligible: able, recover: &recover };
     vec![
-        registry::check(&status, current, &heard),
+        registry::check(&status, current, &voters),
         registry::replica(&status, lag),
-        registry::voters(&status, &heard),
+        registry::voters(&status, &voters),
     ]
 }
 
 /// For how long each of the registry's other members has been silent.
-fn silent(hub: &Hub, status: &RegistryStatus, now: Instant) -> BTreeMap<NodeId, Duration> {
-    let (soft, own) = (hub.soft(), hub.node.id());
+fn unresponsive_members(
+    state: &GatewayState,
+    status: &RegistryStatus,
+    now: Instant,
+) -> BTreeMap<NodeId, Duration> {
+    let (soft, own) = (state.soft(), state.node.id());
     let others = status.voters.iter().chain(&status.learners).filter(|node| **node != own);
     others.filter_map(|node| Some((*node, soft.siblings.dead_for(now, *node)?))).collect()
 }
 
-fn certificates(hub: &Hub) -> Vec<Check> {
-    let svid = hub.node.svid().current();
-    let life = certificates::Life {
+fn check_certificates(state: &GatewayState) -> Vec<CheckResult> {
+    let svid = state.node.svid().current();
+    let validity = certificates::SvidValidity {
         issued: svid.issued_at(),
         renew_at: svid.renew_at(),
         not_after: svid.not_after(),
     };
-    let own = certificates::own(life, SystemTime::now());
-    let ca = hub.ca();
-    vec![own, certificates::seal_key(hub.node.role(), hub.node.seal().is_some(), ca.as_ref().err())]
+    let own = certificates::gateway_svid(validity, SystemTime::now());
+    let ca = state.ca();
+    vec![own, certificates::seal_key(state.node.role(), state.node.seal().is_some(), ca.as_ref().err())]
 }
 
-fn trust(hub: &Hub, now: Instant) -> Vec<Check> {
-    let (catalog, clock) = (hub.catalog(), SystemTime::now());
+fn check_trust(state: &GatewayState, now: Instant) -> Vec<CheckResult> {
+    let (catalog, wall_time) = (state.catalog(), SystemTime::now());
     let ca = catalog.cluster().map(|cluster| &cluster.ca);
     // the step that is under way: the announcement, or the time after the new root began to sign
     let since = ca.and_then(|ca| match &ca.staged {
         Some(staged) => Some(staged.at),
         None => (ca.roots.len() > 1).then_some(ca.activated_at),
     });
-    let rotation = trust::rotation(&authority::awaited(hub, &catalog, now), since, unix(clock));
-    let own = hub.ca().ok().map(|ca| trust::root(None, ca.expires(), clock));
+    let rotation =
+        trust::rotation(&ca_rotation::rotation_blockers(state, &catalog, now), since, unix_secs(wall_time));
+    let own = state.ca().ok().map(|ca| trust::root(None, ca.expires(), wall_time));
     // of several roots of a linked cluster the newest is the one that matters
     let theirs = catalog.links().filter_map(|link| {
         let ends =
             link.roots.iter().filter_map(|der| not_after(&[CertificateDer::from(der.as_slice())]).ok());
-        Some(trust::root(Some(link.peer.name.as_str()), ends.max()?, clock))
+        Some(trust::root(Some(link.peer.name.as_str()), ends.max()?, wall_time))
     });
     let revocations = trust::revocations(catalog.revoked().len());
     [rotation, revocations].into_iter().chain(own).chain(theirs).collect()
 }
 
-fn clock(hub: &Hub, now: Instant) -> Check {
-    let (catalog, clock) = (hub.catalog(), unix(SystemTime::now()));
+fn local_time(state: &GatewayState, now: Instant) -> CheckResult {
+    let (catalog, local_time) = (state.catalog(), unix_secs(SystemTime::now()));
     let peers = catalog.links().filter_map(|link| {
-        let (node, ahead) = hub.with_peer(link.peer.id, |peer| peer.clock).flatten()?;
-        Some(host::Clock { node, cluster: Some(link.peer.name.clone()), ahead })
+        let (node, ahead) = state.with_peer(link.peer.id, |peer| peer.clock_skew).flatten()?;
+        Some(host::ClockOffset { node, cluster: Some(link.peer.name.clone()), ahead })
     });
     let mut clocks: Vec<_> = peers.collect();
-    let soft = hub.soft();
-    let siblings = hub.gateways().into_iter().map(|facts| facts.node).filter_map(|node| {
-        let (said, ago) = soft.siblings.of(now, node)?;
-        let theirs = said.unix_time.saturating_add(ago.as_secs());
-        let ahead = theirs.cast_signed().saturating_sub(clock.cast_signed());
-        Some(host::Clock { node, cluster: None, ahead })
+    let soft = state.soft();
+    let sibling_clocks = state.gateways().into_iter().map(|facts| facts.node).filter_map(|node| {
+        let (status, ago) = soft.siblings.get(now, node)?;
+        let theirs = status.unix_time.saturating_add(ago.as_secs());
+        let ahead = theirs.cast_signed().saturating_sub(local_time.cast_signed());
+        Some(host::ClockOffset { node, cluster: None, ahead })
     });
-    clocks.extend(siblings);
+    clocks.extend(sibling_clocks);
     drop(soft);
-    host::clock(clock, &clocks)
+    host::clock(local_time, &clocks)
 }
 
-fn siblings(hub: &Hub, now: Instant) -> Vec<Check> {
-    let (catalog, paths, own) = (hub.catalog(), hub.forwarder.paths(), hub.node.id());
-    let (gateways, status) = (hub.gateways(), hub.registry.status());
-    let (has_quorum, recover) =
-        (registry::has_quorum(&status.voters, &silent(hub, &status, now)), hub.node.recover_command());
+fn check_siblings(state: &GatewayState, now: Instant) -> Vec<CheckResult> {
+    let (catalog, paths, own) = (state.catalog(), state.forwarder.paths(), state.node.id());
+    let (gateways, status) = (state.gateways(), state.registry.status());
+    let (has_quorum, recover) = (
+        registry::has_quorum(&status.voters, &unresponsive_members(state, &status, now)),
+        state.node.recover_command(),
+    );
     let recover = (!has_quorum).then_some(recover.as_str());
     let others = gateways.iter().filter(|facts| facts.node != own).map(|facts| {
         let path = paths.iter().find(|path| path.cluster.is_none() && path.node == facts.node);
-        let last = hub.soft().siblings.of(now, facts.node).map(|(status, ago)| (ago, status.revision));
-        let word = siblings::Word { last, listening: hub.up(), newest: status.applied, recover };
-        let use_of = if catalog.is_draining(facts.node) { Use::Drained } else { Use::Active };
-        siblings::sibling(facts, path, &word, use_of)
+        let last = state.soft().siblings.get(now, facts.node).map(|(status, ago)| (ago, status.revision));
+        let last_status =
+            siblings::LastSiblingStatus { last, uptime: state.uptime(), newest: status.applied, recover };
+        let mode = if catalog.is_draining(facts.node) { SiblingMode::Drained } else { SiblingMode::Active };
+        siblings::sibling(facts, path, &last_status, mode)
     });
-    let clock = unix(SystemTime::now());
+    let local_time = unix_secs(SystemTime::now());
     // without a quorum they can neither be taken into use again nor removed
     let drained = gateways
         .iter()
         .filter(|facts| has_quorum && catalog.is_draining(facts.node))
-        .filter_map(|facts| siblings::drained(facts.node, drained_at(&catalog, facts.node), clock));
+        .filter_map(|facts| siblings::drained(facts.node, drained_at(&catalog, facts.node), local_time));
     others.chain(drained).collect()
 }
 
@@ -173,54 +190,54 @@ fn drained_at(catalog: &Catalog, node: NodeId) -> Option<u64> {
     drains.filter(|entry| entry.subject == subject).map(|entry| entry.at).max()
 }
 
-fn links(hub: &Hub) -> Vec<Check> {
-    let (catalog, paths) = (hub.catalog(), hub.forwarder.paths());
-    let own = hub.node.cluster().id;
-    let check = |link: &Link| {
-        let (state, silent) = links::state(hub, link);
-        let known = hub.with_peer(link.peer.id, |peer| {
+fn check_links(gateway_state: &GatewayState) -> Vec<CheckResult> {
+    let (catalog, paths) = (gateway_state.catalog(), gateway_state.forwarder.paths());
+    let own = gateway_state.node.cluster().id;
+    let check = |link: &LinkRecord| {
+        let (state, stale_for) = links::link_state(gateway_state, link);
+        let known = gateway_state.with_peer(link.peer.id, |peer| {
             let sessions = peer.sessions.values().filter(|count| **count > 0).count();
-            (sessions, peer.imports.remembered(None).count())
+            (sessions, peer.imports.retained(None).count())
         });
         let (sessions, services) = known.unwrap_or_default();
         let of_link: Vec<_> = paths.iter().filter(|path| path.cluster == Some(link.peer.id)).collect();
-        let seen = paths::Seen {
+        let observed = link_paths::LinkObservation {
             cluster: &link.peer.name,
             state,
-            silent,
+            stale_for,
             policy: link.stale,
             services,
             paused: (link.paused, link.peer_paused),
             paths: &of_link,
             sessions,
-            verdicts: &verdicts(hub, link.peer.id),
-            via: &links::via(hub, link.peer.id),
+            pairs: &pair_statuses(gateway_state, link.peer.id),
+            via: &links::via(gateway_state, link.peer.id),
         };
-        paths::link(&seen, own)
+        link_paths::link(&observed, own)
     };
     catalog.links().map(check).collect()
 }
 
-fn attestors(hub: &Hub) -> Vec<Check> {
-    let catalog = hub.catalog();
-    attestors::check(catalog.attestors_after(None).count(), &hub.attested.failing(&catalog))
+fn check_attestors(state: &GatewayState) -> Vec<CheckResult> {
+    let catalog = state.catalog();
+    attestors::check(catalog.attestors_after(None).count(), &state.attestors.failing(&catalog))
 }
 
 /// Services with an enforced access policy that can be reached around it, as far as sidecars attached here know.
-fn exposed(hub: &Hub) -> Check {
-    let catalog = hub.catalog();
+fn exposed(state: &GatewayState) -> CheckResult {
+    let catalog = state.catalog();
     let is_closed = |service: &ServiceName| {
         catalog.access_policies_of(service).any(|(_, policy)| policy.mode() == AccessMode::Enforce)
     };
-    let soft = hub.soft();
+    let soft = state.soft();
     let exposed = soft.exposed.all().filter(|(_, service)| is_closed(service));
-    exposed::check(&exposed.map(|(workload, service)| (workload, service.clone())).collect::<Vec<_>>())
+    policy_bypass::check(&exposed.map(|(workload, service)| (workload, service.clone())).collect::<Vec<_>>())
 }
 
 /// Services of this cluster whose endpoints all take no requests.
-fn services(hub: &Hub) -> Check {
-    let soft = hub.soft();
-    let mut down = health::Down::default();
+fn check_services(state: &GatewayState) -> CheckResult {
+    let soft = state.soft();
+    let mut down = service_health::DownServices::default();
     for name in soft.presence.services() {
         let (healthy, total) = soft.presence.counts(name);
         if healthy > 0 || total == 0 {
@@ -229,54 +246,54 @@ fn services(hub: &Hub) -> Check {
         down.add(|| {
             let endpoints =
                 soft.presence.endpoints(name).filter_map(|row| Some((row, row.service(name)?.health)));
-            let endpoints = endpoints.take(health::MAX_ENDPOINTS);
-            let told = endpoints.map(|(row, health)| health::Endpoint {
+            let endpoints = endpoints.take(service_health::MAX_ENDPOINTS);
+            let listed = endpoints.map(|(row, health)| service_health::DownEndpoint {
                 workload: row.workload,
                 identity: row.identity.clone(),
                 health,
             });
-            health::Service { name: name.clone(), total, endpoints: told.collect() }
+            service_health::DownService { name: name.clone(), total, endpoints: listed.collect() }
         });
     }
-    health::own(&down)
+    service_health::local(&down)
 }
 
 /// What is wrong with the services of linked clusters: offers that are left out because others define the service otherwise, and services
 /// whose endpoints all take no requests.
-async fn imported(hub: &Hub) -> Vec<Check> {
-    let catalog = hub.catalog();
+async fn check_imports(state: &GatewayState) -> Vec<CheckResult> {
+    let catalog = state.catalog();
     let named = |id: ClusterId| match catalog.link_by_id(id) {
         Some(link) => link.peer.name.to_string(),
-        None if id == hub.node.cluster().id => hub.node.cluster().name.to_string(),
+        None if id == state.node.cluster().id => state.node.cluster().name.to_string(),
         None => id.to_string(),
     };
-    let (mut left, mut looked, mut all) = (Vec::new(), 0, 0);
-    let mut down = health::Down::default();
+    let (mut excluded, mut scanned, mut all) = (Vec::new(), 0, 0);
+    let mut down = service_health::DownServices::default();
     for cluster in catalog.links().map(|link| link.peer.id) {
-        all += hub.with_peer(cluster, |peer| peer.imports.len()).unwrap_or_default();
+        all += state.with_peer(cluster, |peer| peer.imports.len()).unwrap_or_default();
         let mut after = None;
-        while looked < MAX_LOOKED {
-            let Some(page) = page(hub, &catalog, cluster, after.as_ref()) else { break };
-            looked += page.count;
+        while scanned < MAX_IMPORTS_SCANNED {
+            let Some(page) = import_page(state, &catalog, cluster, after.as_ref()) else { break };
+            scanned += page.count;
             for (name, total) in page.down {
                 down.add(|| (name, named(cluster), total));
             }
             for name in page.shared {
-                let lost = hub.service(&name, hub.operator()).conflicts;
-                left.extend(lost.into_iter().filter(|lost| lost.cluster == cluster).map(|lost| {
+                let lost = state.service(&name, state.operator_requester()).conflicts;
+                excluded.extend(lost.into_iter().filter(|lost| lost.cluster == cluster).map(|lost| {
                     let (cluster, against) = (named(lost.cluster), named(lost.against));
-                    imports::LeftOut { service: lost.service, cluster, against, why: lost.why }
+                    imports::ExcludedImport { service: lost.service, cluster, against, why: lost.reason }
                 }));
             }
             after = Some(page.last);
             tokio::task::yield_now().await;
         }
     }
-    vec![imports::definitions(&left, looked, all), health::imported(&down)]
+    vec![imports::definitions(&excluded, scanned, all), service_health::imported(&down)]
 }
 
 /// Some of a linked cluster's imports, in order of their names.
-struct Page {
+struct ImportPage {
     count: usize,
     last: ServiceName,
     /// Those that somebody else has, too.
@@ -286,10 +303,15 @@ struct Page {
 }
 
 /// The imports of `cluster` that come `after`; nothing at the end.
-fn page(hub: &Hub, catalog: &Catalog, cluster: ClusterId, after: Option<&ServiceName>) -> Option<Page> {
-    let soft = hub.soft();
+fn import_page(
+    state: &GatewayState,
+    catalog: &Catalog,
+    cluster: ClusterId,
+    after: Option<&ServiceName>,
+) -> Option<ImportPage> {
+    let soft = state.soft();
     let peer = soft.peers.get(&cluster)?;
-    let offers: Vec<_> = peer.imports.after(after).take(PAGE).collect();
+    let offers: Vec<_> = peer.imports.after(after).take(IMPORT_PAGE_SIZE).collect();
     let names: Vec<ServiceName> = offers.iter().map(|import| import.name()).collect();
     let down = offers.iter().filter(|import| import.healthy() == 0 && import.total() > 0);
     let down = down.map(|import| (import.name(), import.total())).collect();
@@ -299,49 +321,49 @@ fn page(hub: &Hub, catalog: &Catalog, cluster: ClusterId, after: Option<&Service
     };
     let (count, last) = (names.len(), names.last().cloned()?);
     let shared = names.into_iter().filter(|name| catalog.service(name).is_some() || others(name));
-    Some(Page { count, last, shared: shared.collect(), down })
+    Some(ImportPage { count, last, shared: shared.collect(), down })
 }
 
 /// Names in documents and revocations that nothing has.
-async fn names(hub: &Hub) -> Check {
-    let hub = hub.clone();
+async fn check_names(state: &GatewayState) -> CheckResult {
+    let state = state.clone();
     // it looks at every document
-    let looked = tokio::task::spawn_blocking(move || {
-        let documents = super::resources::warnings(&hub).into_iter();
+    let scanned = tokio::task::spawn_blocking(move || {
+        let documents = super::resources::warnings(&state).into_iter();
         let documents = documents.map(|(kind, name, warning)| {
             (format!("{} {name}, {}", kind.to_lowercase(), warning.path), warning.message)
         });
-        let revoked = super::authority::unknown(&hub).into_iter();
+        let revoked = super::certificate_authority::unknown_identity_warnings(&state).into_iter();
         documents.chain(revoked.map(|warning| ("revocation".to_owned(), warning.message))).collect::<Vec<_>>()
     });
-    names::check(&looked.await.unwrap_or_default())
+    unknown_names::check(&scanned.await.unwrap_or_default())
 }
 
 /// Linked clusters that offer more than is taken.
-fn over_cap(hub: &Hub) -> Vec<Check> {
-    let catalog = hub.catalog();
-    let check = |link: &Link| {
-        hub.with_peer(link.peer.id, |peer| {
-            let (taken, most) = (peer.imports.remembered(None).count(), peer.imports.rules().max_imports);
+fn check_import_limits(state: &GatewayState) -> Vec<CheckResult> {
+    let catalog = state.catalog();
+    let check = |link: &LinkRecord| {
+        state.with_peer(link.peer.id, |peer| {
+            let (taken, most) = (peer.imports.retained(None).count(), peer.imports.rules().max_imports);
             let over = peer.imports.is_over_cap();
-            over.then(|| imports::over_cap(&link.peer.name, taken, most, peer.refused.over_cap))
+            over.then(|| imports::over_limit(&link.peer.name, taken, most, peer.refused.over_cap))
         })?
     };
     catalog.links().filter_map(check).collect()
 }
 
 /// Which pairs of this gateway and one of `cluster` reach each other.
-fn verdicts(hub: &Hub, cluster: ClusterId) -> Vec<(GatewayId, GatewayId, Verdict)> {
-    let own = GatewayId { cluster: hub.node.cluster().id, node: hub.node.id() };
-    let pairs = hub.with_peer(cluster, |peer| peer.health.pairs(Instant::now())).unwrap_or_default();
-    let judged =
+fn pair_statuses(state: &GatewayState, cluster: ClusterId) -> Vec<(GatewayId, GatewayId, PairConnectivity)> {
+    let own = GatewayId { cluster: state.node.cluster().id, node: state.node.id() };
+    let pairs = state.with_peer(cluster, |peer| peer.health.pairs(Instant::now())).unwrap_or_default();
+    let statuses =
         pairs.into_iter().filter_map(|(node, pair)| Some((own, GatewayId { cluster, node }, pair.verdict?)));
-    judged.collect()
+    statuses.collect()
 }
 
-fn sidecars(hub: &Hub, now: Instant) -> Check {
-    let (catalog, soft) = (hub.catalog(), hub.soft());
-    let lost = soft.lost.recent(now).map(|lost| sidecars::Lost {
+fn check_lost_sidecars(state: &GatewayState, now: Instant) -> CheckResult {
+    let (catalog, soft) = (state.catalog(), state.soft());
+    let lost = soft.lost.recent(now).map(|lost| lost_sidecars::LostSidecarInfo {
         workload: lost.workload,
         identity: lost.identity.clone(),
         ago: now.saturating_duration_since(lost.at),
@@ -350,14 +372,14 @@ fn sidecars(hub: &Hub, now: Instant) -> Check {
             .map(|service| (service.name.clone(), soft.presence.counts(&service.name).0))
             .collect(),
     });
-    sidecars::check(&lost.collect::<Vec<_>>())
+    lost_sidecars::check(&lost.collect::<Vec<_>>())
 }
 
-fn releases(hub: &Hub) -> Check {
+fn check_releases(state: &GatewayState) -> CheckResult {
     let mut workloads: BTreeMap<String, usize> = BTreeMap::new();
     let mut peers = Vec::new();
-    let catalog = hub.catalog();
-    let soft = hub.soft();
+    let catalog = state.catalog();
+    let soft = state.soft();
     for view in soft.presence.workloads() {
         match workloads.get_mut(&view.row.release) {
             Some(count) => *count += 1,
@@ -375,21 +397,21 @@ fn releases(hub: &Hub) -> Check {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hub::fixture::{Fixture, SOON};
+    use crate::state::fixture::{Fixture, SOON};
     use causeway_model::{Health, Locality, PortSet, WorkloadId};
-    use causeway_presence::{Row, ServedService};
+    use causeway_presence::{WorkloadRow, WorkloadService};
     use std::time::Duration;
 
-    async fn checks(hub: &Hub) -> BTreeMap<String, Check> {
-        let Json(checks) = run(State(hub.clone())).await;
+    async fn checks(state: &GatewayState) -> BTreeMap<String, CheckResult> {
+        let Json(checks) = run(State(state.clone())).await;
         checks.into_iter().map(|check| (check.name.clone(), check)).collect()
     }
 
-    fn row(workload: u64, identity: &str) -> Row {
-        Row {
+    fn row(workload: u64, identity: &str) -> WorkloadRow {
+        WorkloadRow {
             workload: WorkloadId(workload),
             identity: identity.parse().unwrap(),
-            services: vec![ServedService {
+            services: vec![WorkloadService {
                 name: "payments.shop".parse().unwrap(),
                 ports: PortSet::default(),
                 health: Health::Healthy,
@@ -408,7 +430,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_single_gateway_is_fine_but_for_what_it_lacks() {
         let gateway = Fixture::start().await;
-        let found = checks(&gateway.hub).await;
+        let found = checks(&gateway.state).await;
         for name in
             ["registry", "registry replica", "disk", "gateway certificate", "root rotation", "lost sidecars"]
         {
@@ -422,21 +444,21 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_killed_sidecar_is_named_and_one_that_said_goodbye_is_not() {
         let gateway = Fixture::start().await;
-        let hub = &gateway.hub;
+        let state = &gateway.state;
         let identity = "spiffe://iad.mesh/ns/shop/sa/payments";
-        let killed = hub.hold(&identity.parse().unwrap(), WorkloadId(7), None).unwrap();
-        let ended = hub.hold(&identity.parse().unwrap(), WorkloadId(8), None).unwrap();
-        hub.attach(row(7, identity)).unwrap();
-        hub.attach(row(8, identity)).unwrap();
-        hub.goodbye(WorkloadId(8));
+        let killed = state.track_attachment(&identity.parse().unwrap(), WorkloadId(7), None).unwrap();
+        let ended = state.track_attachment(&identity.parse().unwrap(), WorkloadId(8), None).unwrap();
+        state.attach(row(7, identity)).unwrap();
+        state.attach(row(8, identity)).unwrap();
+        state.deregister(WorkloadId(8));
         drop(ended);
         let deadline = Instant::now() + SOON;
-        while hub.is_alive(WorkloadId(7)) || hub.soft().lost.recent(Instant::now()).next().is_none() {
+        while state.is_alive(WorkloadId(7)) || state.soft().lost.recent(Instant::now()).next().is_none() {
             assert!(Instant::now() < deadline, "its lease does not end");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         drop(killed);
-        let seen = checks(hub).await["lost sidecars"].seen.clone();
+        let seen = checks(state).await["lost sidecars"].seen.clone();
         assert!(seen.starts_with("1 in the last 10 minutes: workload 0000000000000007 of "), "{seen}");
         gateway.stop().await;
     }

@@ -3,49 +3,49 @@
 //!
 //! In the registry a credential is a token that nobody joins with ([`TokenKind::Operator`]). `admin/authorize.rs` checks what requests show.
 
-use super::api::{CreateCredential, CreatedCredential, Credential};
-use super::authorize::{Operator, secret_hash, written};
-use super::change;
+use super::api::{CreateCredentialRequest, CreatedCredential, CredentialInfo};
+use super::authorize::{AdminPrincipal, format_credential, secret_hash};
 use super::error::ApiError;
-use super::extract::{Actor, Body, Segment, parse, seconds};
-use super::names::Takes;
-use crate::hub::Hub;
+use super::extract::{AuditActor, JsonBody, PathParam, parse_field, seconds};
+use super::name_check::NameKind;
+use super::propose_change;
+use crate::state::GatewayState;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use causeway_catalog::{Catalog, CreateToken, OperatorRole, RevokeToken, Token, TokenId, TokenKind};
+use causeway_catalog::{Catalog, CreateToken, OperatorRole, RevokeToken, TokenId, TokenKind, TokenRecord};
 use causeway_model::Label;
 use serde_json::{Value, json};
 
 /// What the shared credential is called.
-pub(super) const SHARED: &str = "gateways";
+pub(super) const SHARED_NAME: &str = "gateways";
 /// How long a credential is good unless the request says otherwise, in seconds: 90 days.
-const DEFAULT_TTL: u64 = 90 * 24 * 3600;
+const DEFAULT_TTL_SECS: u64 = 90 * 24 * 3600;
 /// The longest life of one, in seconds: a year.
-const MAX_TTL: u64 = 366 * 24 * 3600;
+const MAX_TTL_SECS: u64 = 366 * 24 * 3600;
 
-pub(super) async fn list(State(hub): State<Hub>) -> Json<Vec<Credential>> {
-    let (catalog, now) = (hub.catalog(), causeway_runtime::clock::unix_now());
-    let shared = Credential {
-        name: SHARED.to_owned(),
-        id: shared(&catalog).map(|token| token.id.to_string()),
+pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<CredentialInfo>> {
+    let (catalog, now) = (state.catalog(), causeway_runtime::clock::unix_now());
+    let shared = CredentialInfo {
+        name: SHARED_NAME.to_owned(),
+        id: shared_token(&catalog).map(|token| token.id.to_string()),
         role: OperatorRole::Admin.to_string(),
         expires_at: None,
         state: "valid".to_owned(),
         created_by: None,
     };
-    let own = catalog.tokens().filter_map(|token| shown(token, now));
+    let own = catalog.tokens().filter_map(|token| credential_to_api(token, now));
     Json(std::iter::once(shared).chain(own).collect())
 }
 
-fn shown(token: &Token, now: u64) -> Option<Credential> {
+fn credential_to_api(token: &TokenRecord, now: u64) -> Option<CredentialInfo> {
     let TokenKind::Operator { name, role } = &token.kind else { return None };
     let state = match token.check(now) {
         Ok(()) => "valid",
         Err(_) if token.revoked => "revoked",
         Err(_) => "expired",
     };
-    (name.as_str() != SHARED).then(|| Credential {
+    (name.as_str() != SHARED_NAME).then(|| CredentialInfo {
         name: name.to_string(),
         id: Some(token.id.to_string()),
         role: role.to_string(),
@@ -56,29 +56,33 @@ fn shown(token: &Token, now: u64) -> Option<Credential> {
 }
 
 pub(super) async fn create(
-    State(hub): State<Hub>,
-    actor: Actor,
-    Body(request): Body<CreateCredential>,
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    JsonBody(request): JsonBody<CreateCredentialRequest>,
 ) -> Result<Json<CreatedCredential>, ApiError> {
-    let name: Label = parse("name", &request.name)?;
-    let role: OperatorRole = parse("role", &request.role)?;
-    let ttl = seconds("ttl_seconds", request.ttl_seconds, DEFAULT_TTL, MAX_TTL)?;
+    let name: Label = parse_field("name", &request.name)?;
+    let role: OperatorRole = parse_field("role", &request.role)?;
+    let ttl = seconds("ttl_seconds", request.ttl_seconds, DEFAULT_TTL_SECS, MAX_TTL_SECS)?;
     let now = causeway_runtime::clock::unix_now();
-    if name.as_str() == SHARED || valid(&hub.catalog(), &name, now).next().is_some() {
+    if name.as_str() == SHARED_NAME || valid_credentials(&state.catalog(), &name, now).next().is_some() {
         let message = format!("{name} has a credential: revoke it first, or give the new one another name");
-        return Err(ApiError::of("credential-exists", message));
+        return Err(ApiError::from_reason("credential-exists", message));
     }
     let (id, secret): (TokenId, [u8; 32]) = (rand::random::<[u8; 8]>().into(), rand::random());
     let expires_at = now + ttl;
     let kind = TokenKind::Operator { name: name.clone(), role };
     let verifier = secret_hash(&secret).into();
-    change(&hub, &actor, CreateToken { id, verifier, kind, uses: 1, expires_at }).await?;
+    propose_change(&state, &actor, CreateToken { id, verifier, kind, uses: 1, expires_at }).await?;
     tracing::warn!(%name, %role, by = actor.0, "a credential for the admin API was created");
-    Ok(Json(CreatedCredential { id: id.to_string(), credential: written(id, &secret), expires_at }))
+    Ok(Json(CreatedCredential { id: id.to_string(), credential: format_credential(id, &secret), expires_at }))
 }
 
 /// The credentials of that name that can be used.
-fn valid<'c>(catalog: &'c Catalog, name: &Label, now: u64) -> impl Iterator<Item = &'c Token> {
+fn valid_credentials<'c>(
+    catalog: &'c Catalog,
+    name: &Label,
+    now: u64,
+) -> impl Iterator<Item = &'c TokenRecord> {
     catalog.tokens().filter(move |token| {
         matches!(&token.kind, TokenKind::Operator { name: known, .. } if known == name)
             && token.check(now).is_ok()
@@ -86,52 +90,58 @@ fn valid<'c>(catalog: &'c Catalog, name: &Label, now: u64) -> impl Iterator<Item
 }
 
 pub(super) async fn revoke(
-    State(hub): State<Hub>,
-    actor: Actor,
-    Extension(operator): Extension<Operator>,
-    Segment(name): Segment,
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    Extension(operator): Extension<AdminPrincipal>,
+    PathParam(name): PathParam,
 ) -> Result<Json<Value>, ApiError> {
-    let name: Label = parse("name", &name)?;
-    if name.as_str() == SHARED {
-        return replace_shared(&hub, &actor, &operator).await;
+    let name: Label = parse_field("name", &name)?;
+    if name.as_str() == SHARED_NAME {
+        return replace_shared(&state, &actor, &operator).await;
     }
-    let ids: Vec<TokenId> =
-        valid(&hub.catalog(), &name, causeway_runtime::clock::unix_now()).map(|token| token.id).collect();
+    let ids: Vec<TokenId> = valid_credentials(&state.catalog(), &name, causeway_runtime::clock::unix_now())
+        .map(|token| token.id)
+        .collect();
     if ids.is_empty() {
         let message = format!(
             "there is no valid credential for {:?}: `causeway credential list` shows whose there are",
             name.as_str()
         );
         let error = ApiError::new(StatusCode::NOT_FOUND, "credential-unknown", message);
-        return Err(error.naming(Takes::Credential, name.as_str()));
+        return Err(error.with_unknown_name(NameKind::Credential, name.as_str()));
     }
     for id in ids {
-        change(&hub, &actor, RevokeToken { id }).await?;
+        propose_change(&state, &actor, RevokeToken { id }).await?;
     }
     tracing::warn!(%name, by = actor.0, "a credential for the admin API was revoked");
     Ok(Json(json!({})))
 }
 
 /// Makes the shared credential worthless. Gateways write the next one into the contexts on their hosts, so nobody is locked out for good.
-async fn replace_shared(hub: &Hub, actor: &Actor, operator: &Operator) -> Result<Json<Value>, ApiError> {
+async fn replace_shared(
+    state: &GatewayState,
+    actor: &AuditActor,
+    operator: &AdminPrincipal,
+) -> Result<Json<Value>, ApiError> {
     if operator.is_shared {
         let message = "this request shows that credential itself: make one of your own with `causeway credential create NAME --role admin`, and \
                        use that (--credential FILE)";
-        return Err(ApiError::of("credential-in-use", message));
+        return Err(ApiError::from_reason("credential-in-use", message));
     }
-    let kind = TokenKind::Operator { name: parse("name", SHARED)?, role: OperatorRole::Admin };
+    let kind = TokenKind::Operator { name: parse_field("name", SHARED_NAME)?, role: OperatorRole::Admin };
     // its id is what the next credential is derived from; the verifier proves nothing
     let id: TokenId = rand::random::<[u8; 8]>().into();
     let verifier = rand::random::<[u8; 32]>().into();
-    change(hub, actor, CreateToken { id, verifier, kind, uses: 1, expires_at: u64::MAX }).await?;
+    propose_change(state, actor, CreateToken { id, verifier, kind, uses: 1, expires_at: u64::MAX }).await?;
     tracing::warn!(by = actor.0, "the shared credential for the admin API was replaced");
     Ok(Json(json!({})))
 }
 
 /// What the shared credential is derived from, if it was ever replaced.
-pub(super) fn shared(catalog: &Catalog) -> Option<&Token> {
+pub(super) fn shared_token(catalog: &Catalog) -> Option<&TokenRecord> {
     let replaced = catalog.tokens().filter(|token| {
-        matches!(&token.kind, TokenKind::Operator { name, .. } if name.as_str() == SHARED) && !token.revoked
+        matches!(&token.kind, TokenKind::Operator { name, .. } if name.as_str() == SHARED_NAME)
+            && !token.revoked
     });
     replaced.max_by_key(|token| (token.created_at, token.id))
 }

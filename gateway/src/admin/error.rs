@@ -1,40 +1,42 @@
-//! What a request that failed is answered: a status and a [`Problem`].
+//! What a request that failed is answered: a status and a [`ApiProblem`].
 //!
-//! The words (`reason`) are those of whoever refused; this file only says which HTTP status goes with which of them.
+//! The words (`reason`) are those of whoever refused; this file only says which HTTP status goes
+//! with which of them.
 
-use super::api::Problem;
-use super::names::Takes;
+use super::api::ApiProblem;
+use super::name_check::NameKind;
+use crate::join_tokens::TokenRequestError;
 use crate::links::LinkError;
-use crate::tokens::TokenFault;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use causeway_catalog::Refusal;
 use causeway_store::ProposeError;
-use causeway_wire::token::TokenError;
+use causeway_wire::join_token::TokenError;
 use std::fmt::Display;
 
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
-    pub(crate) problem: Problem,
+    pub(crate) problem: ApiProblem,
     /// The name that nothing has, if that is why.
-    unknown: Option<(Takes, String)>,
+    unknown_name: Option<(NameKind, String)>,
 }
 
-/// An answer whose [`Problem`] is that a name is unknown: the closest match is still to be added.
+/// An answer whose [`ApiProblem`] is that a name is unknown: the closest match is still to be
+/// added.
 #[derive(Clone, Debug)]
-pub(super) struct UnknownName {
+pub(super) struct UnknownNameError {
     pub(super) error: ApiError,
-    pub(super) takes: Takes,
+    pub(super) kind: NameKind,
     pub(super) name: String,
 }
 
 impl ApiError {
     pub(crate) fn new(status: StatusCode, reason: &str, message: impl Into<String>) -> Self {
-        let problem = Problem { reason: reason.to_owned(), message: message.into() };
-        Self { status, problem, unknown: None }
+        let problem = ApiProblem { reason: reason.to_owned(), message: message.into() };
+        Self { status, problem, unknown_name: None }
     }
 
     /// A part of the request is not what it must be.
@@ -43,18 +45,18 @@ impl ApiError {
     }
 
     /// The same because nothing has the name `name`.
-    pub(super) fn naming(self, takes: Takes, name: &str) -> Self {
-        Self { unknown: Some((takes, name.to_owned())), ..self }
+    pub(super) fn with_unknown_name(self, kind: NameKind, name: &str) -> Self {
+        Self { unknown_name: Some((kind, name.to_owned())), ..self }
     }
 
     /// A failure whose word decides the status.
-    pub(super) fn of(reason: &str, message: impl Display) -> Self {
-        Self::new(status_of(reason), reason, message.to_string())
+    pub(super) fn from_reason(reason: &str, message: impl Display) -> Self {
+        Self::new(status_for_reason(reason), reason, message.to_string())
     }
 }
 
 /// The status that goes with a word. What no list names contradicts the state that the registry is in.
-fn status_of(reason: &str) -> StatusCode {
+fn status_for_reason(reason: &str) -> StatusCode {
     match reason {
         "root-unknown"
         | "not-revoked"
@@ -86,8 +88,8 @@ fn status_of(reason: &str) -> StatusCode {
 
 impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> Self {
-        let unknown = unknown(&refusal);
-        Self { unknown, ..Self::of(refusal.reason(), refusal) }
+        let unknown = unknown_name(&refusal);
+        Self { unknown_name: unknown, ..Self::from_reason(refusal.reason(), refusal) }
     }
 }
 
@@ -95,42 +97,42 @@ impl From<ProposeError> for ApiError {
     fn from(error: ProposeError) -> Self {
         match error {
             ProposeError::Refused(refusal) => refusal.into(),
-            error => Self::of(error.reason(), error),
+            error => Self::from_reason(error.reason(), error),
         }
     }
 }
 
 /// The name that `refusal` says nothing has.
-fn unknown(refusal: &Refusal) -> Option<(Takes, String)> {
+fn unknown_name(refusal: &Refusal) -> Option<(NameKind, String)> {
     match refusal {
-        Refusal::ServiceUnknown { service } => Some((Takes::Service, service.to_string())),
-        Refusal::NotExported { service } => Some((Takes::Export, service.to_string())),
-        Refusal::LinkUnknown { cluster } => Some((Takes::Cluster, cluster.to_string())),
-        Refusal::AccessPolicyUnknown { name } => Some((Takes::AccessPolicy, name.to_string())),
-        Refusal::RouteUnknown { name } => Some((Takes::Route, name.to_string())),
-        Refusal::AttestorUnknown { name } => Some((Takes::Attestor, name.to_string())),
-        Refusal::NotRevoked { subject } => Some((Takes::Revoked, subject.to_string())),
+        Refusal::ServiceUnknown { service } => Some((NameKind::Service, service.to_string())),
+        Refusal::NotExported { service } => Some((NameKind::Export, service.to_string())),
+        Refusal::LinkUnknown { cluster } => Some((NameKind::Cluster, cluster.to_string())),
+        Refusal::AccessPolicyUnknown { name } => Some((NameKind::AccessPolicy, name.to_string())),
+        Refusal::RouteUnknown { name } => Some((NameKind::Route, name.to_string())),
+        Refusal::AttestorUnknown { name } => Some((NameKind::Attestor, name.to_string())),
+        Refusal::NotRevoked { subject } => Some((NameKind::Revoked, subject.to_string())),
         _ => None,
     }
 }
 
 impl From<LinkError> for ApiError {
     fn from(error: LinkError) -> Self {
-        Self::of(error.reason(), error)
+        Self::from_reason(error.reason(), error)
     }
 }
 
 impl From<TokenError> for ApiError {
     fn from(error: TokenError) -> Self {
-        Self::of(error.reason(), error)
+        Self::from_reason(error.reason(), error)
     }
 }
 
-impl From<TokenFault> for ApiError {
-    fn from(fault: TokenFault) -> Self {
+impl From<TokenRequestError> for ApiError {
+    fn from(fault: TokenRequestError) -> Self {
         match fault.field() {
             Some(field) => Self::invalid(field, fault),
-            None => Self::of(fault.reason(), fault),
+            None => Self::from_reason(fault.reason(), fault),
         }
     }
 }
@@ -138,10 +140,10 @@ impl From<TokenFault> for ApiError {
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let mut response = (self.status, Json(&self.problem)).into_response();
-        if let Some((takes, name)) = self.unknown.clone() {
-            response.extensions_mut().insert(UnknownName {
-                error: Self { unknown: None, ..self },
-                takes,
+        if let Some((kind, name)) = self.unknown_name.clone() {
+            response.extensions_mut().insert(UnknownNameError {
+                error: Self { unknown_name: None, ..self },
+                kind,
                 name,
             });
         }
@@ -156,7 +158,7 @@ mod tests {
     #[test]
     fn every_refusal_of_the_catalog_is_a_clients_error_or_says_to_wait() {
         for reason in Refusal::REASONS {
-            let status = status_of(reason);
+            let status = status_for_reason(reason);
             let expected = match *reason {
                 "not-initialised" => 503,
                 "invalid-value" | "identity-foreign" | "identity-not-a-workload" | "export-to-self" => 400,
@@ -173,8 +175,8 @@ mod tests {
         let error = ApiError::from(ProposeError::NoLeader { answering: 1, voters: 3 });
         assert_eq!((error.status.as_u16(), error.problem.reason.as_str()), (503, "no-quorum"));
         assert!(error.problem.message.contains("1 of 3 voters answer"), "{}", error.problem.message);
-        let unknown = ApiError::from(ProposeError::Timeout { cause: "it took too long".into() });
-        assert_eq!((unknown.status.as_u16(), unknown.problem.reason.as_str()), (504, "timeout"));
+        let unknown_name = ApiError::from(ProposeError::Timeout { cause: "it took too long".into() });
+        assert_eq!((unknown_name.status.as_u16(), unknown_name.problem.reason.as_str()), (504, "timeout"));
         let refused = ProposeError::Refused(Refusal::LinkUnknown { cluster: "phx".parse().unwrap() });
         assert_eq!(ApiError::from(refused).status, StatusCode::NOT_FOUND);
     }

@@ -1,103 +1,104 @@
 //! `/v1/exports`: what is offered to linked clusters.
 
-use super::api::{Export, ExportTo};
-use super::change;
+use super::api::{ExportInfo, ExportRequest};
 use super::error::ApiError;
-use super::extract::{Actor, Ask, Body, Segment, parse, parse_if};
-use super::names::{Names, Takes};
-use crate::hub::Hub;
+use super::extract::{AuditActor, JsonBody, PathParam, QueryParams, parse_field, parse_optional_field};
+use super::name_check::{NameChecker, NameKind};
+use super::propose_change;
+use crate::state::GatewayState;
 use axum::Json;
 use axum::extract::State;
-use causeway_catalog::{Catalog, Exported, Outcome, Unexport};
+use causeway_catalog::{Catalog, CommandOutcome, ExportRecord, Unexport};
 use causeway_model::{ClusterName, ServiceHandle, ServiceName};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// What stands for every linked cluster.
-const EVERYBODY: &str = "*";
+const ALL_CLUSTERS: &str = "*";
 
 /// From whom an export is taken back; from everybody unless given.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct From {
+pub(super) struct UnexportQuery {
     from: Option<String>,
 }
 
 /// How new the answer must be.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Freshness {
+pub(super) struct ConsistencyQuery {
     consistent: bool,
 }
 
 pub(super) async fn list(
-    State(hub): State<Hub>,
-    Ask(freshness): Ask<Freshness>,
-) -> Result<Json<Vec<Export>>, ApiError> {
-    let catalog = if freshness.consistent { hub.registry.current().await? } else { hub.catalog() };
-    Ok(Json(catalog.exports().map(|export| shown(&catalog, export)).collect()))
+    State(state): State<GatewayState>,
+    QueryParams(query): QueryParams<ConsistencyQuery>,
+) -> Result<Json<Vec<ExportInfo>>, ApiError> {
+    let catalog = if query.consistent { state.registry.current().await? } else { state.catalog() };
+    Ok(Json(catalog.exports().map(|export| export_to_api(&catalog, export)).collect()))
 }
 
 pub(super) async fn put(
-    State(hub): State<Hub>,
-    actor: Actor,
-    Segment(service): Segment,
-    Body(request): Body<ExportTo>,
-) -> Result<Json<Export>, ApiError> {
-    let command = command(&service, &request, ServiceHandle(rand::random_range(1..=u64::MAX)))?;
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    PathParam(service): PathParam,
+    JsonBody(request): JsonBody<ExportRequest>,
+) -> Result<Json<ExportInfo>, ApiError> {
+    let command = export_command(&service, &request, ServiceHandle(rand::random_range(1..=u64::MAX)))?;
     let (service, to) = (command.service.clone(), command.to.clone());
-    let proposed = change(&hub, &actor, command).await?;
+    let proposed = propose_change(&state, &actor, command).await?;
     tracing::info!(%service, %to, by = actor.0, "service exported");
-    let Outcome::Exported { handle, unlinked } = proposed.outcome else {
-        return Err(ApiError::of("internal", "the registry answered an export with something else"));
+    let CommandOutcome::Exported { handle, unlinked } = proposed.outcome else {
+        return Err(ApiError::from_reason("internal", "the registry answered an export with something else"));
     };
-    let catalog = hub.catalog();
+    let catalog = state.catalog();
     // the clusters of earlier exports count, too; a replica that lags shows only those that were just named
     let export = catalog.export_of(&service).filter(|export| export.handle == handle);
     let export = export.map_or_else(
-        || Export {
+        || ExportInfo {
             service: service.to_string(),
             handle: handle.to_string(),
-            to: clusters(&to),
-            not_linked: names(&unlinked),
+            to: target_clusters(&to),
+            not_linked: cluster_names(&unlinked),
             warnings: Vec::new(),
         },
-        |export| shown(&catalog, export),
+        |export| export_to_api(&catalog, export),
     );
     let effect = "the service is offered to it once it is linked";
-    let known = Names::new(&hub);
-    let warnings = unlinked.iter().filter_map(|name| known.warn(Takes::Cluster, "to", name.as_str(), effect));
-    Ok(Json(Export { warnings: warnings.collect(), ..export }))
+    let known = NameChecker::new(&state);
+    let warnings =
+        unlinked.iter().filter_map(|name| known.check(NameKind::Cluster, "to", name.as_str(), effect));
+    Ok(Json(ExportInfo { warnings: warnings.collect(), ..export }))
 }
 
 pub(super) async fn delete(
-    State(hub): State<Hub>,
-    actor: Actor,
-    Segment(service): Segment,
-    Ask(query): Ask<From>,
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    PathParam(service): PathParam,
+    QueryParams(query): QueryParams<UnexportQuery>,
 ) -> Result<Json<Value>, ApiError> {
-    let service: ServiceName = parse("service", &service)?;
-    let from: Option<ClusterName> = parse_if("from", query.from.as_deref())?;
+    let service: ServiceName = parse_field("service", &service)?;
+    let from: Option<ClusterName> = parse_optional_field("from", query.from.as_deref())?;
     let from = from.map(|cluster| BTreeSet::from([cluster]));
-    change(&hub, &actor, Unexport { service: service.clone(), from }).await.map_err(|error| {
+    propose_change(&state, &actor, Unexport { service: service.clone(), from }).await.map_err(|error| {
         // where the service is exported it is the cluster that is wrong
-        let known = hub.catalog().export_of(&service).is_some();
+        let known = state.catalog().export_of(&service).is_some();
         match query.from.as_deref().filter(|_| known && error.problem.reason == "not-exported") {
-            Some(cluster) => error.naming(Takes::Cluster, cluster),
+            Some(cluster) => error.with_unknown_name(NameKind::Cluster, cluster),
             None => error,
         }
     })?;
-    tracing::info!(%service, from = query.from.as_deref().unwrap_or(EVERYBODY), by = actor.0, "export taken back");
+    tracing::info!(%service, from = query.from.as_deref().unwrap_or(ALL_CLUSTERS), by = actor.0, "export taken back");
     Ok(Json(json!({})))
 }
 
-fn command(
+fn export_command(
     service: &str,
-    request: &ExportTo,
+    request: &ExportRequest,
     handle: ServiceHandle,
 ) -> Result<causeway_catalog::Export, ApiError> {
-    let service = parse("service", service)?;
+    let service = parse_field("service", service)?;
     let to = match request.to.as_deref() {
         None => causeway_catalog::ExportTo::All,
         Some([]) => {
@@ -106,40 +107,40 @@ fn command(
                 "it names nobody: name clusters, or leave it out for every linked one",
             ));
         }
-        Some([all]) if all == EVERYBODY => causeway_catalog::ExportTo::All,
+        Some([all]) if all == ALL_CLUSTERS => causeway_catalog::ExportTo::All,
         Some(named) => {
-            let named: Result<_, ApiError> = named.iter().map(|name| parse("to", name)).collect();
+            let named: Result<_, ApiError> = named.iter().map(|name| parse_field("to", name)).collect();
             causeway_catalog::ExportTo::Clusters(named?)
         }
     };
     Ok(causeway_catalog::Export { service, handle, to })
 }
 
-fn shown(catalog: &Catalog, export: &Exported) -> Export {
+fn export_to_api(catalog: &Catalog, export: &ExportRecord) -> ExportInfo {
     let not_linked = match &export.to {
         causeway_catalog::ExportTo::All => Vec::new(),
         causeway_catalog::ExportTo::Clusters(named) => {
-            names(named.iter().filter(|cluster| catalog.link(cluster).is_none()))
+            cluster_names(named.iter().filter(|cluster| catalog.link(cluster).is_none()))
         }
     };
-    Export {
+    ExportInfo {
         service: export.service.to_string(),
         handle: export.handle.to_string(),
-        to: clusters(&export.to),
+        to: target_clusters(&export.to),
         not_linked,
         warnings: Vec::new(),
     }
 }
 
 /// The clusters that `to` names; `*` stands for every linked one.
-pub(super) fn clusters(to: &causeway_catalog::ExportTo) -> Vec<String> {
+pub(super) fn target_clusters(to: &causeway_catalog::ExportTo) -> Vec<String> {
     match to {
-        causeway_catalog::ExportTo::All => vec![EVERYBODY.to_owned()],
-        causeway_catalog::ExportTo::Clusters(named) => names(named),
+        causeway_catalog::ExportTo::All => vec![ALL_CLUSTERS.to_owned()],
+        causeway_catalog::ExportTo::Clusters(named) => cluster_names(named),
     }
 }
 
-fn names<'a>(clusters: impl IntoIterator<Item = &'a ClusterName>) -> Vec<String> {
+fn cluster_names<'a>(clusters: impl IntoIterator<Item = &'a ClusterName>) -> Vec<String> {
     clusters.into_iter().map(ToString::to_string).collect()
 }
 
@@ -148,8 +149,9 @@ mod tests {
     use super::*;
 
     fn asked(to: Option<&[&str]>) -> Result<Vec<String>, ApiError> {
-        let to = to.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
-        command("payments.shop", &ExportTo { to }, ServiceHandle(5)).map(|command| clusters(&command.to))
+        let to = to.map(|cluster_names| cluster_names.iter().map(|name| (*name).to_owned()).collect());
+        export_command("payments.shop", &ExportRequest { to }, ServiceHandle(5))
+            .map(|command| target_clusters(&command.to))
     }
 
     #[test]
@@ -165,7 +167,7 @@ mod tests {
             let problem = asked(Some(to)).unwrap_err().problem;
             assert!(problem.message.starts_with("to: "), "{}", problem.message);
         }
-        let error = command("payments", &ExportTo::default(), ServiceHandle(5)).unwrap_err();
+        let error = export_command("payments", &ExportRequest::default(), ServiceHandle(5)).unwrap_err();
         assert_eq!(error.status.as_u16(), 400);
         assert!(error.problem.message.starts_with("service: "), "{}", error.problem.message);
     }

@@ -1,7 +1,7 @@
-//! The parts of a request, each refused with a [`super::api::Problem`] that names what is wrong.
+//! The parts of a request, each refused with a [`super::api::ApiProblem`] that names what is wrong.
 
-use super::authorize::Operator;
-use super::credentials::SHARED;
+use super::authorize::AdminPrincipal;
+use super::credentials::SHARED_NAME;
 use super::error::ApiError;
 use axum::Json;
 use axum::body::Bytes;
@@ -15,17 +15,19 @@ use std::net::SocketAddr;
 use std::str::FromStr;
 
 /// The body, as JSON, whatever its content type says.
-pub(super) struct Body<T>(pub(super) T);
+pub(super) struct JsonBody<T>(pub(super) T);
 
-impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
         let bytes =
             Bytes::from_request(request, state).await.map_err(|rejection| match rejection.status() {
                 StatusCode::PAYLOAD_TOO_LARGE => {
-                    let message =
-                        format!("the body has more than {} bytes, which no request needs", super::MAX_BODY);
+                    let message = format!(
+                        "the body has more than {} bytes, which no request needs",
+                        super::MAX_BODY_BYTES
+                    );
                     ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message)
                 }
                 _ => ApiError::invalid("body", rejection.body_text()),
@@ -38,9 +40,9 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
 }
 
 /// The query.
-pub(super) struct Ask<T>(pub(super) T);
+pub(super) struct QueryParams<T>(pub(super) T);
 
-impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Ask<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T> {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
@@ -52,9 +54,9 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Ask<T> {
 }
 
 /// The variable part of the path.
-pub(super) struct Segment(pub(super) String);
+pub(super) struct PathParam(pub(super) String);
 
-impl<S: Send + Sync> FromRequestParts<S> for Segment {
+impl<S: Send + Sync> FromRequestParts<S> for PathParam {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
@@ -67,13 +69,13 @@ impl<S: Send + Sync> FromRequestParts<S> for Segment {
 
 /// Who asks, for the audit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Actor(pub(super) String);
+pub(super) struct AuditActor(pub(super) String);
 
-impl<S: Send + Sync> FromRequestParts<S> for Actor {
+impl<S: Send + Sync> FromRequestParts<S> for AuditActor {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        let name = parts.extensions.get::<Operator>().map_or(SHARED, |operator| &operator.name);
+        let name = parts.extensions.get::<AdminPrincipal>().map_or(SHARED_NAME, |operator| &operator.name);
         let from = parts.extensions.get::<ConnectInfo<SocketAddr>>();
         Ok(Self(
             from.map_or_else(|| name.to_owned(), |from| format!("{name} at {}", from.0.ip().to_canonical())),
@@ -83,11 +85,11 @@ impl<S: Send + Sync> FromRequestParts<S> for Actor {
 
 /// What axum says before the cause is about its own types.
 fn cause(text: &str) -> String {
-    plain_types(text.split_once(": ").map_or(text, |(_, cause)| cause))
+    simplify_type_names(text.split_once(": ").map_or(text, |(_, cause)| cause))
 }
 
 /// An error of serde with words in place of Rust's names of types.
-pub(super) fn plain_types(error: &str) -> String {
+pub(super) fn simplify_type_names(error: &str) -> String {
     const WORDS: [(&[&str], &str); 5] = [
         (&["u8", "u16", "u32", "u64", "usize", "i8", "i16", "i32", "i64", "isize"], "a whole number"),
         (&["f32", "f64"], "a number"),
@@ -109,24 +111,24 @@ pub(super) fn plain_types(error: &str) -> String {
 }
 
 /// The value of `field`.
-pub(super) fn parse<T: FromStr<Err: Display>>(field: &str, text: &str) -> Result<T, ApiError> {
+pub(super) fn parse_field<T: FromStr<Err: Display>>(field: &str, text: &str) -> Result<T, ApiError> {
     text.parse().map_err(|error| ApiError::invalid(field, error))
 }
 
 /// The value of `field`, if it was given.
-pub(super) fn parse_if<T: FromStr<Err: Display>>(
+pub(super) fn parse_optional_field<T: FromStr<Err: Display>>(
     field: &str,
     text: Option<&str>,
 ) -> Result<Option<T>, ApiError> {
-    text.map(|text| parse(field, text)).transpose()
+    text.map(|text| parse_field(field, text)).transpose()
 }
 
 /// A time in seconds, `default` unless given.
-pub(super) fn seconds(field: &str, given: Option<u64>, default: u64, most: u64) -> Result<u64, ApiError> {
+pub(super) fn seconds(field: &str, given: Option<u64>, default: u64, max: u64) -> Result<u64, ApiError> {
     match given.unwrap_or(default) {
-        seconds if (1..=most).contains(&seconds) => Ok(seconds),
+        seconds if (1..=max).contains(&seconds) => Ok(seconds),
         seconds => {
-            Err(ApiError::invalid(field, format!("{seconds} s is out of bounds: give 1 to {most} seconds")))
+            Err(ApiError::invalid(field, format!("{seconds} s is out of bounds: give 1 to {max} seconds")))
         }
     }
 }
@@ -150,7 +152,7 @@ mod tests {
             ("write a duration, for example 15s", "write a duration, for example 15s"),
             ("invalid type: null, expected a boolean", "invalid type: null, expected a boolean"),
         ] {
-            assert_eq!(plain_types(error), told);
+            assert_eq!(simplify_type_names(error), told);
         }
     }
 }

@@ -1,19 +1,19 @@
 //! How a check says what it found, whoever makes it.
 
-use super::api::Check;
-use crate::disk::Space;
+use super::api::CheckResult;
+use crate::disk::DiskSpace;
 use std::fmt::Display;
 use std::path::Path;
 use std::time::Duration;
 
 /// Below this much free space, or a twentieth of all, a disk nears its end.
-const LITTLE: u64 = 256 << 20;
+const LOW_SPACE_BYTES: u64 = 256 << 20;
 /// Below this much the registry may not take its next snapshot.
-const NONE: u64 = 32 << 20;
+const CRITICAL_SPACE_BYTES: u64 = 32 << 20;
 
 /// All is well.
-pub(crate) fn ok(name: impl Into<String>, seen: impl Into<String>) -> Check {
-    Check { name: name.into(), state: "ok".into(), seen: seen.into(), cause: None, fix: None }
+pub(crate) fn ok(name: impl Into<String>, seen: impl Into<String>) -> CheckResult {
+    CheckResult { name: name.into(), state: "ok".into(), seen: seen.into(), cause: None, fix: None }
 }
 
 /// It works, but not as it should.
@@ -22,8 +22,8 @@ pub(crate) fn warning(
     seen: impl Into<String>,
     cause: impl Into<String>,
     fix: impl Into<String>,
-) -> Check {
-    Check {
+) -> CheckResult {
+    CheckResult {
         name: name.into(),
         state: "warning".into(),
         seen: seen.into(),
@@ -38,36 +38,36 @@ pub(crate) fn failed(
     seen: impl Into<String>,
     cause: impl Into<String>,
     fix: impl Into<String>,
-) -> Check {
-    Check { state: "failed".into(), ..warning(name, seen, cause, fix) }
+) -> CheckResult {
+    CheckResult { state: "failed".into(), ..warning(name, seen, cause, fix) }
 }
 
 /// The first `most` of `names`, and how many more there are.
-pub(crate) fn listed<S: AsRef<str>>(
+pub(crate) fn join_limited<S: AsRef<str>>(
     names: impl IntoIterator<Item = S>,
-    most: usize,
-    between: &str,
+    limit: usize,
+    separator: &str,
 ) -> String {
     let mut names = names.into_iter();
     let mut text = String::new();
-    for name in names.by_ref().take(most) {
-        text.push_str(if text.is_empty() { "" } else { between });
+    for name in names.by_ref().take(limit) {
+        text.push_str(if text.is_empty() { "" } else { separator });
         text.push_str(name.as_ref());
     }
     match names.count() {
         0 => text,
-        more => format!("{text}{between}and {more} more"),
+        more => format!("{text}{separator}and {more} more"),
     }
 }
 
 /// A number of things: `1 voter`, `2 voters`.
-pub fn counted<N: Copy + Display + PartialEq + From<u8>>(count: N, one: &str) -> String {
+pub fn pluralize<N: Copy + Display + PartialEq + From<u8>>(count: N, one: &str) -> String {
     let end = if count == N::from(1) { "" } else { "s" };
     format!("{count} {one}{end}")
 }
 
 /// A duration in its largest unit of which there are two.
-pub(crate) fn spell(duration: Duration) -> String {
+pub(crate) fn format_rough_duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
     for (unit, size) in [("days", 86_400), ("hours", 3_600), ("minutes", 60)] {
         if seconds >= 2 * size {
@@ -78,16 +78,17 @@ pub(crate) fn spell(duration: Duration) -> String {
 }
 
 /// The room that is left on the disk of `dir`.
-pub(crate) fn space(dir: &Path, room: Space) -> Check {
+pub(crate) fn disk_space(dir: &Path, available: DiskSpace) -> CheckResult {
     const NAME: &str = "disk space";
-    let seen = format!("{} MiB of {} MiB free at {}", room.free >> 20, room.total >> 20, dir.display());
+    let seen =
+        format!("{} MiB of {} MiB free at {}", available.free >> 20, available.total >> 20, dir.display());
     let fix = "free space on that file system, or make it larger: `du -x` shows what fills it; the registry itself takes a few times the \
                size of a backup";
-    if room.free < NONE {
+    if available.free < CRITICAL_SPACE_BYTES {
         let cause = "the disk is full, or nearly so: a gateway whose registry cannot write stops taking part, and ends";
         return failed(NAME, seen, cause, fix);
     }
-    if room.free < LITTLE || room.free < room.total / 20 {
+    if available.free < LOW_SPACE_BYTES || available.free < available.total / 20 {
         let cause =
             "the disk is nearly full: when it is, this gateway stops taking part in the registry, and ends";
         return warning(NAME, seen, cause, fix);
@@ -104,15 +105,15 @@ mod tests {
         for (seconds, text) in
             [(0, "0 s"), (119, "119 s"), (120, "2 minutes"), (7_200, "2 hours"), (200_000, "2 days")]
         {
-            assert_eq!(spell(Duration::from_secs(seconds)), text);
+            assert_eq!(format_rough_duration(Duration::from_secs(seconds)), text);
         }
     }
 
     #[test]
     fn a_list_that_is_cut_off_says_so() {
-        assert_eq!(listed(["a", "b"], 2, ", "), "a, b");
-        assert_eq!(listed((0..20).map(|n| n.to_string()), 2, "; "), "0; 1; and 18 more");
-        assert_eq!(listed([""; 0], 2, ", "), "");
+        assert_eq!(join_limited(["a", "b"], 2, ", "), "a, b");
+        assert_eq!(join_limited((0..20).map(|n| n.to_string()), 2, "; "), "0; 1; and 18 more");
+        assert_eq!(join_limited([""; 0], 2, ", "), "");
     }
 
     #[test]
@@ -129,14 +130,14 @@ mod tests {
     #[test]
     fn a_disk_that_fills_up_is_told_of_in_time() {
         let state = |free_mib: u64, total_mib: u64| {
-            space(Path::new("/data"), Space { free: free_mib << 20, total: total_mib << 20 }).state
+            disk_space(Path::new("/data"), DiskSpace { free: free_mib << 20, total: total_mib << 20 }).state
         };
         assert_eq!(state(10_000, 100_000), "ok");
         assert_eq!(state(4_999, 100_000), "warning", "less than a twentieth");
         assert_eq!(state(255, 1_000), "warning");
         assert_eq!(state(31, 1_000), "failed");
         assert_eq!(
-            space(Path::new("/data"), Space { free: 300 << 20, total: 1 << 30 }).seen,
+            disk_space(Path::new("/data"), DiskSpace { free: 300 << 20, total: 1 << 30 }).seen,
             "300 MiB of 1024 MiB free at /data"
         );
     }

@@ -12,15 +12,15 @@ fn golden<T: Serialize + DeserializeOwned>(value: &T, expected: &Value) {
     assert_eq!(serde_json::to_value(&read).unwrap(), *expected);
 }
 
-fn service() -> (Service, Value) {
-    let endpoint = Endpoint {
+fn service() -> (ServiceInfo, Value) {
+    let endpoint = EndpointInfo {
         workload: "0000000000000005".into(),
         region: "us-ashburn-1".into(),
         zone: "AD-1".into(),
         health: "healthy".into(),
         weight: 100,
     };
-    let offer = Offer {
+    let offer = OfferInfo {
         cluster: "iad".into(),
         region: "us-ashburn-1".into(),
         zones: vec!["AD-1".into()],
@@ -44,7 +44,7 @@ fn service() -> (Service, Value) {
             }],
         }],
     });
-    (Service { name: "payments.shop".into(), offers: vec![offer] }, expected)
+    (ServiceInfo { name: "payments.shop".into(), offers: vec![offer] }, expected)
 }
 
 #[test]
@@ -69,9 +69,9 @@ fn services() {
     golden(&page, &written);
     let query = ServiceQuery {
         name: Some("a*.b".into()),
-        health: Some(HealthIs::Unhealthy),
+        health: Some(OfferHealth::Unhealthy),
         origin: Some(OfferOrigin::Imported),
-        sort: SortBy::Stale,
+        sort: ServiceOrder::Stale,
         limit: Some(5),
         watch: true,
         ..ServiceQuery::default()
@@ -126,7 +126,7 @@ fn a_service_in_detail() {
     let mut offer = expected["offers"][0].take();
     offer["link"] = json!({"state": "stale", "stale_for": 9, "established_at": 1});
     offer["gateways"] = json!([{"node": "03", "addr": "192.0.2.1:7443", "answers": true, "rtt_us": null}]);
-    let left_out = LeftOut { cluster: "fra".into(), reason: "other-protocol".into(), why: "no".into() };
+    let left_out = ExcludedOffer { cluster: "fra".into(), reason: "other-protocol".into(), why: "no".into() };
     let detail = ServiceDetail {
         name: service.name,
         node: "01".into(),
@@ -151,7 +151,7 @@ fn a_service_in_detail() {
 
 #[test]
 fn status() {
-    let status = Status {
+    let status = StatusResponse {
         cluster: "iad".into(),
         cluster_id: 9,
         trust_domain: "iad.mesh".into(),
@@ -165,7 +165,7 @@ fn status() {
         not_ready: vec!["disk: full".into()],
         listen: vec!["0.0.0.0:7443".into()],
         advertised: vec!["10.0.0.1:7443".into()],
-        registry: Registry {
+        registry: RegistryInfo {
             role: "leader".into(),
             leader: Some("0000000000000001".into()),
             writable: true,
@@ -178,8 +178,8 @@ fn status() {
         workloads: 2,
         services: 3,
         imports: 4,
-        links: vec![LinkState { cluster: "phx".into(), state: "stale".into(), stale_for: Some(9) }],
-        packets: Packets { received: 10, forwarded: 9, dropped: [("no-path".to_owned(), 1)].into() },
+        links: vec![LinkSummary { cluster: "phx".into(), state: "stale".into(), stale_for: Some(9) }],
+        packets: PacketTotals { received: 10, forwarded: 9, dropped: [("no-path".to_owned(), 1)].into() },
         svid_expires_at: 1_700_000_000,
     };
     let expected = json!({
@@ -200,7 +200,7 @@ fn status() {
 
 #[test]
 fn workloads_and_gateways() {
-    let workload = Workload {
+    let workload = WorkloadInfo {
         id: "0000000000000005".into(),
         identity: "spiffe://iad.mesh/ns/shop/sa/payments".into(),
         services: vec!["payments.shop".into()],
@@ -215,7 +215,7 @@ fn workloads_and_gateways() {
         "region": "us-ashburn-1", "zone": "AD-1", "health": "draining", "gateways": ["0000000000000001"], "release": "0.1.0",
     });
     golden(&workload, &expected);
-    let gateway = Gateway {
+    let gateway = GatewayDetail {
         node: "0000000000000001".into(),
         name: Some("iad-1".into()),
         role: "forwarder".into(),
@@ -245,7 +245,7 @@ fn workloads_and_gateways() {
 
 #[test]
 fn tokens() {
-    let request = CreateToken {
+    let request = CreateTokenRequest {
         role: "workload".into(),
         services: vec!["payments.shop:80/http".into()],
         namespace: Some("shop".into()),
@@ -258,7 +258,9 @@ fn tokens() {
         "ttl_seconds": 60,
     });
     golden(&request, &expected);
-    assert!(serde_json::from_value::<CreateToken>(json!({"role": "gateway"})).unwrap().services.is_empty());
+    assert!(
+        serde_json::from_value::<CreateTokenRequest>(json!({"role": "gateway"})).unwrap().services.is_empty()
+    );
     let created = CreatedToken {
         id: "0101010101010101".into(),
         token: "cwj1_x".into(),
@@ -266,7 +268,7 @@ fn tokens() {
         warnings: vec![],
     };
     golden(&created, &json!({"id": "0101010101010101", "token": "cwj1_x", "expires_at": 9}));
-    let token = Token {
+    let token = TokenInfo {
         id: "0101010101010101".into(),
         role: "link".into(),
         identity: None,
@@ -285,14 +287,14 @@ fn tokens() {
 #[test]
 fn links() {
     golden(
-        &Invite { for_cluster: Some("phx".into()), ttl_seconds: None },
+        &InviteRequest { for_cluster: Some("phx".into()), ttl_seconds: None },
         &json!({"for_cluster": "phx", "ttl_seconds": null}),
     );
     golden(
-        &Accept { token: "cwl1_x".into(), merge_namespaces: Some(vec!["shop".into()]) },
+        &AcceptInviteRequest { token: "cwl1_x".into(), merge_namespaces: Some(vec!["shop".into()]) },
         &json!({"token": "cwl1_x", "merge_namespaces": ["shop"]}),
     );
-    let link = Link {
+    let link = LinkInfo {
         cluster: "phx".into(),
         cluster_id: 9,
         trust_domain: "phx.mesh".into(),
@@ -303,7 +305,7 @@ fn links() {
         imports: 2,
         exports: 3,
         refused: vec!["a.b: its port 80 speaks tcp".into()],
-        gateways: vec![LinkGateway {
+        gateways: vec![LinkGatewayInfo {
             node: "0000000000000003".into(),
             addr: "192.0.2.1:7443".into(),
             ports: (1, 2),
@@ -319,7 +321,7 @@ fn links() {
         paused: true,
         peer_paused: false,
         merge_namespaces: vec!["*".into()],
-        stale: Stale::EjectAfter { seconds: Some(30) },
+        stale: StalePolicyInfo::EjectAfter { seconds: Some(30) },
         transit: true,
         via: vec!["lhr".into()],
         warnings: vec![],
@@ -339,9 +341,9 @@ fn links() {
 
 #[test]
 fn exports_checks_and_problems() {
-    golden(&ExportTo { to: None }, &json!({"to": null}));
-    assert!(serde_json::from_value::<ExportTo>(json!({})).unwrap().to.is_none());
-    let export = Export {
+    golden(&ExportRequest { to: None }, &json!({"to": null}));
+    assert!(serde_json::from_value::<ExportRequest>(json!({})).unwrap().to.is_none());
+    let export = ExportInfo {
         service: "payments.shop".into(),
         handle: "00000000000000ff".into(),
         to: vec!["phx".into()],
@@ -350,7 +352,7 @@ fn exports_checks_and_problems() {
     };
     let mut expected = json!({"service": "payments.shop", "handle": "00000000000000ff", "to": ["phx"], "not_linked": ["phx"]});
     golden(&export, &expected);
-    let warning = Warning {
+    let warning = ApiWarning {
         reason: "name-unknown".into(),
         path: "to".into(),
         name: "phz".into(),
@@ -359,8 +361,8 @@ fn exports_checks_and_problems() {
     };
     expected["warnings"] =
         json!([{"reason": "name-unknown", "path": "to", "name": "phz", "closest": "phx", "message": "no"}]);
-    golden(&Export { warnings: vec![warning], ..export }, &expected);
-    let check = Check {
+    golden(&ExportInfo { warnings: vec![warning], ..export }, &expected);
+    let check = CheckResult {
         name: "registry".into(),
         state: "failed".into(),
         seen: "3 voters".into(),
@@ -371,19 +373,19 @@ fn exports_checks_and_problems() {
         json!({"name": "registry", "state": "failed", "seen": "3 voters", "cause": "no leader", "fix": null});
     golden(&check, &expected);
     golden(
-        &Problem { reason: "unauthorized".into(), message: "no".into() },
+        &ApiProblem { reason: "unauthorized".into(), message: "no".into() },
         &json!({"reason": "unauthorized", "message": "no"}),
     );
 }
 
 #[test]
 fn access() {
-    let question = AccessQuestion {
+    let question = AccessTestRequest {
         from: "shop/web".into(),
         to: "pay.shop:80".into(),
-        request: Some(HttpQuestion {
+        request: Some(HttpTestRequest {
             claims: [("sub".into(), vec!["x".into()])].into(),
-            ..HttpQuestion::default()
+            ..HttpTestRequest::default()
         }),
     };
     let expected = json!({
@@ -392,13 +394,22 @@ fn access() {
     });
     golden(&question, &expected);
     let rule = AccessRuleRef { policy: "a.b".into(), index: 2, action: "deny".into() };
-    let ruling =
-        AccessRuling { allowed: false, reason: "denied".into(), message: "no".into(), rule: Some(rule) };
-    let answer = AccessAnswer {
+    let ruling = AccessTestDecision {
+        allowed: false,
+        reason: "denied".into(),
+        message: "no".into(),
+        rule: Some(rule),
+    };
+    let answer = AccessTestResponse {
         revision: 7,
         from: "spiffe://iad.mesh/ns/shop/sa/web".into(),
         to: "pay.shop:80".into(),
-        ruling: AccessRuling { allowed: true, reason: "allowed".into(), message: "yes".into(), rule: None },
+        ruling: AccessTestDecision {
+            allowed: true,
+            reason: "allowed".into(),
+            message: "yes".into(),
+            rule: None,
+        },
         dry_run: Some(ruling),
         warnings: vec![],
     };
@@ -415,8 +426,12 @@ fn access() {
 #[test]
 fn dry_runs() {
     let report = AccessReport {
-        policies: vec![DryRunPolicy { policy: "a.b".into(), service: "*.b".into(), since: 1_800_000_000 }],
-        refusals: vec![DryRunRefusal {
+        policies: vec![DryRunPolicyInfo {
+            policy: "a.b".into(),
+            service: "*.b".into(),
+            since: 1_800_000_000,
+        }],
+        refusals: vec![DryRunRefusalInfo {
             service: "pay.b".into(),
             policies: vec!["a.b".into()],
             rule: Some(2),
@@ -442,12 +457,12 @@ fn dry_runs() {
 #[test]
 fn credentials_and_the_audit() {
     golden(
-        &CreateCredential { name: "ana".into(), role: "viewer".into(), ttl_seconds: None },
+        &CreateCredentialRequest { name: "ana".into(), role: "viewer".into(), ttl_seconds: None },
         &json!({"name": "ana", "role": "viewer", "ttl_seconds": null}),
     );
     let made = CreatedCredential { id: "01".into(), credential: "cwo1_01_02".into(), expires_at: 7 };
     golden(&made, &json!({"id": "01", "credential": "cwo1_01_02", "expires_at": 7}));
-    let listed = Credential {
+    let listed = CredentialInfo {
         name: "ana".into(),
         id: Some("01".into()),
         role: "viewer".into(),
@@ -459,7 +474,7 @@ fn credentials_and_the_audit() {
         "name": "ana", "id": "01", "role": "viewer", "expires_at": 7, "state": "valid", "created_by": "operator at 192.0.2.1",
     });
     golden(&listed, &written);
-    let entry = AuditEntry {
+    let entry = AuditEntryInfo {
         revision: 7,
         at: 8,
         by: "ana at 192.0.2.1".into(),

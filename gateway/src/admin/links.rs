@@ -3,82 +3,86 @@
 //! Making one is the business of [`crate::links`]; here is how that is asked for, and how a link is shown.
 
 use super::api::{
-    Accept, CreatedToken, Invite, Link, LinkGateway, LinkPolicy, LinkState, Pause, Stale, Warning,
+    AcceptInviteRequest, ApiWarning, CreatedToken, InviteRequest, LinkGatewayInfo, LinkInfo,
+    LinkPolicyRequest, LinkSummary, PauseRequest, StalePolicyInfo,
 };
-use super::change;
 use super::error::ApiError;
-use super::extract::{Actor, Body, Segment, parse, parse_if, seconds};
-use super::names::{Names, Takes};
-use crate::hub::{Hub, Peer};
-use crate::links::{self as linking, PairStatus};
-use crate::tokens::MAX_TTL;
+use super::extract::{AuditActor, JsonBody, PathParam, parse_field, parse_optional_field, seconds};
+use super::name_check::{NameChecker, NameKind};
+use super::propose_change;
+use crate::join_tokens::MAX_TTL_SECS;
+use crate::links::{self as linking, PairStats};
+use crate::state::{GatewayState, LinkedCluster};
 use axum::Json;
 use axum::extract::State;
 use causeway_catalog::{ChangeIf, MergeRule, PauseLink, RemoveLink, SetLinkPolicy, StalePolicy};
-use causeway_federation::Conflict;
+use causeway_federation::OfferConflict;
 use causeway_forwarder::PathStatus;
 use causeway_model::{ClusterId, ClusterName, GatewayFacts, Label, NodeId, ServiceName};
-use causeway_wire::token::LinkToken;
+use causeway_wire::join_token::LinkToken;
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// How long an invitation lives unless the request says otherwise, in seconds.
-const DEFAULT_TTL: u64 = 900;
+const DEFAULT_INVITE_TTL_SECS: u64 = 900;
 /// The longest time after which the services of a silent cluster are ejected, in seconds.
 const MAX_EJECT_SECS: u32 = 86_400;
 /// The most refused offers that are shown.
 const MAX_REFUSED: usize = 20;
 /// What is said when a peer offers too much.
-const OVER_CAP: &str = "it offers more services than are taken of one cluster: export fewer there";
+const OVER_LIMIT_MESSAGE: &str = "it offers more services than are taken of one cluster: export fewer there";
 
-pub(super) async fn list(State(hub): State<Hub>) -> Json<Vec<Link>> {
-    let catalog = hub.catalog();
-    let paths = hub.forwarder.paths();
-    Json(catalog.links().map(|link| shown(&hub, link, &paths, Vec::new())).collect())
+pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<LinkInfo>> {
+    let catalog = state.catalog();
+    let paths = state.forwarder.paths();
+    Json(catalog.links().map(|link| link_to_api(&state, link, &paths, Vec::new())).collect())
 }
 
-pub(super) async fn show(State(hub): State<Hub>, Segment(cluster): Segment) -> Result<Json<Link>, ApiError> {
-    let cluster: ClusterName = parse("cluster", &cluster)?;
-    let catalog = hub.catalog();
+pub(super) async fn show(
+    State(state): State<GatewayState>,
+    PathParam(cluster): PathParam,
+) -> Result<Json<LinkInfo>, ApiError> {
+    let cluster: ClusterName = parse_field("cluster", &cluster)?;
+    let catalog = state.catalog();
     let link = catalog.link(&cluster).ok_or(causeway_catalog::Refusal::LinkUnknown { cluster })?;
-    Ok(Json(shown(&hub, link, &hub.forwarder.paths(), refused(&hub, link.peer.id).await)))
+    Ok(Json(link_to_api(&state, link, &state.forwarder.paths(), refused(&state, link.peer.id).await)))
 }
 
 pub(super) async fn remove(
-    State(hub): State<Hub>,
-    actor: Actor,
-    Segment(cluster): Segment,
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    PathParam(cluster): PathParam,
 ) -> Result<Json<Value>, ApiError> {
-    let cluster: ClusterName = parse("cluster", &cluster)?;
-    change(&hub, &actor, RemoveLink { cluster: cluster.clone() }).await?;
+    let cluster: ClusterName = parse_field("cluster", &cluster)?;
+    propose_change(&state, &actor, RemoveLink { cluster: cluster.clone() }).await?;
     tracing::info!(%cluster, by = actor.0, "link removed");
     Ok(Json(json!({})))
 }
 
 pub(super) async fn pause(
-    State(hub): State<Hub>,
-    actor: Actor,
-    Segment(cluster): Segment,
-    Body(request): Body<Pause>,
-) -> Result<Json<Link>, ApiError> {
-    let cluster: ClusterName = parse("cluster", &cluster)?;
-    change(&hub, &actor, PauseLink { cluster: cluster.clone(), paused: request.paused }).await?;
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    PathParam(cluster): PathParam,
+    JsonBody(request): JsonBody<PauseRequest>,
+) -> Result<Json<LinkInfo>, ApiError> {
+    let cluster: ClusterName = parse_field("cluster", &cluster)?;
+    propose_change(&state, &actor, PauseLink { cluster: cluster.clone(), paused: request.paused }).await?;
     tracing::info!(%cluster, paused = request.paused, by = actor.0, "link paused, or resumed");
-    show(State(hub), Segment(cluster.to_string())).await
+    show(State(state), PathParam(cluster.to_string())).await
 }
 
 pub(super) async fn policy(
-    State(hub): State<Hub>,
-    actor: Actor,
-    Segment(cluster): Segment,
-    Body(request): Body<LinkPolicy>,
-) -> Result<Json<Link>, ApiError> {
-    let cluster: ClusterName = parse("cluster", &cluster)?;
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    PathParam(cluster): PathParam,
+    JsonBody(request): JsonBody<LinkPolicyRequest>,
+) -> Result<Json<LinkInfo>, ApiError> {
+    let cluster: ClusterName = parse_field("cluster", &cluster)?;
     // what the request leaves out stays as it is: somebody else's change of that must not be taken back unnoticed
-    let catalog = hub.registry.current().await?;
-    let was = catalog.witness_of_link(&cluster);
+    let catalog = state.registry.current().await?;
+    let was = catalog.link_precondition(&cluster);
     let link =
         catalog.link(&cluster).ok_or(causeway_catalog::Refusal::LinkUnknown { cluster: cluster.clone() })?;
     let namespaces = request.merge_namespaces.as_deref();
@@ -90,16 +94,16 @@ pub(super) async fn policy(
     let stale = request.stale.map_or(Ok(link.stale), |stale| stale_policy(&stale))?;
     let transit = request.transit.unwrap_or(link.transit);
     let policy = SetLinkPolicy { cluster: cluster.clone(), merge_namespaces, stale, transit };
-    change(&hub, &actor, ChangeIf { was, change: policy.into() }).await?;
-    let warnings = unknown(&hub, namespaces);
-    let Json(link) = show(State(hub), Segment(cluster.to_string())).await?;
-    Ok(Json(Link { warnings, ..link }))
+    propose_change(&state, &actor, ChangeIf { was, change: policy.into() }).await?;
+    let warnings = namespace_warnings(&state, namespaces);
+    let Json(link) = show(State(state), PathParam(cluster.to_string())).await?;
+    Ok(Json(LinkInfo { warnings, ..link }))
 }
 
-fn stale_policy(told: &Stale) -> Result<StalePolicy, ApiError> {
-    Ok(match told {
-        Stale::ServeLast => StalePolicy::ServeLast,
-        Stale::EjectAfter { seconds } => {
+fn stale_policy(requested: &StalePolicyInfo) -> Result<StalePolicy, ApiError> {
+    Ok(match requested {
+        StalePolicyInfo::ServeLast => StalePolicy::ServeLast,
+        StalePolicyInfo::EjectAfter { seconds } => {
             let seconds = seconds.unwrap_or(StalePolicy::DEFAULT_EJECT_SECS);
             if !(1..=MAX_EJECT_SECS).contains(&seconds) {
                 return Err(ApiError::invalid(
@@ -109,19 +113,19 @@ fn stale_policy(told: &Stale) -> Result<StalePolicy, ApiError> {
             }
             StalePolicy::EjectAfter { seconds }
         }
-        Stale::Fence => StalePolicy::Fence,
+        StalePolicyInfo::Fence => StalePolicy::Fence,
     })
 }
 
-fn told_stale(policy: StalePolicy) -> Stale {
+fn stale_policy_to_api(policy: StalePolicy) -> StalePolicyInfo {
     match policy {
-        StalePolicy::ServeLast => Stale::ServeLast,
-        StalePolicy::EjectAfter { seconds } => Stale::EjectAfter { seconds: Some(seconds) },
-        StalePolicy::Fence => Stale::Fence,
+        StalePolicy::ServeLast => StalePolicyInfo::ServeLast,
+        StalePolicy::EjectAfter { seconds } => StalePolicyInfo::EjectAfter { seconds: Some(seconds) },
+        StalePolicy::Fence => StalePolicyInfo::Fence,
     }
 }
 
-fn told_merge(rule: &MergeRule) -> Vec<String> {
+fn merge_rule_to_api(rule: &MergeRule) -> Vec<String> {
     match rule {
         MergeRule::None => Vec::new(),
         MergeRule::All => vec!["*".to_owned()],
@@ -130,41 +134,42 @@ fn told_merge(rule: &MergeRule) -> Vec<String> {
 }
 
 pub(super) async fn invite(
-    State(hub): State<Hub>,
-    actor: Actor,
-    Body(request): Body<Invite>,
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    JsonBody(request): JsonBody<InviteRequest>,
 ) -> Result<Json<CreatedToken>, ApiError> {
-    let for_cluster: Option<ClusterName> = parse_if("for_cluster", request.for_cluster.as_deref())?;
-    if for_cluster.as_ref() == Some(&hub.node.cluster().name) {
+    let for_cluster: Option<ClusterName> =
+        parse_optional_field("for_cluster", request.for_cluster.as_deref())?;
+    if for_cluster.as_ref() == Some(&state.node.cluster().name) {
         return Err(ApiError::invalid(
             "for_cluster",
             "that is this cluster: name the one that shall accept, or nobody",
         ));
     }
-    let ttl = seconds("ttl_seconds", request.ttl_seconds, DEFAULT_TTL, MAX_TTL)?;
-    let token = linking::invite(&hub, &actor.0, for_cluster, Duration::from_secs(ttl)).await?;
+    let ttl = seconds("ttl_seconds", request.ttl_seconds, DEFAULT_INVITE_TTL_SECS, MAX_TTL_SECS)?;
+    let token = linking::invite(&state, &actor.0, for_cluster, Duration::from_secs(ttl)).await?;
     let (id, expires_at) = (token.core.id_text(), token.core.expires_at);
     tracing::info!(token = id, by = actor.0, "link invite created");
     Ok(Json(CreatedToken { id, token: token.to_string(), expires_at, warnings: Vec::new() }))
 }
 
 pub(super) async fn accept(
-    State(hub): State<Hub>,
-    actor: Actor,
-    Body(request): Body<Accept>,
-) -> Result<Json<Link>, ApiError> {
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    JsonBody(request): JsonBody<AcceptInviteRequest>,
+) -> Result<Json<LinkInfo>, ApiError> {
     let token: LinkToken = request.token.parse()?;
     let merge = merge_rule(request.merge_namespaces.as_deref())?;
-    let cluster = linking::accept(&hub, &actor.0, &token, merge).await?;
-    let mut catalog = hub.catalog();
+    let cluster = linking::accept(&state, &actor.0, &token, merge).await?;
+    let mut catalog = state.catalog();
     if catalog.link(&cluster).is_none() {
         // this replica lags behind the leader
-        catalog = hub.registry.current().await?;
+        catalog = state.registry.current().await?;
     }
     tracing::info!(%cluster, by = actor.0, "linked");
     let link = catalog.link(&cluster).ok_or(causeway_catalog::Refusal::LinkUnknown { cluster })?;
-    let warnings = unknown(&hub, request.merge_namespaces.as_deref());
-    Ok(Json(Link { warnings, ..shown(&hub, link, &hub.forwarder.paths(), Vec::new()) }))
+    let warnings = namespace_warnings(&state, request.merge_namespaces.as_deref());
+    Ok(Json(LinkInfo { warnings, ..link_to_api(&state, link, &state.forwarder.paths(), Vec::new()) }))
 }
 
 /// Where the peer's services join local ones: everywhere unless namespaces are given, nowhere if none of them is.
@@ -174,111 +179,121 @@ fn merge_rule(namespaces: Option<&[String]>) -> Result<MergeRule, ApiError> {
         return Ok(MergeRule::None);
     }
     let labels: Result<_, ApiError> =
-        namespaces.iter().map(|name| parse::<Label>("merge_namespaces", name)).collect();
+        namespaces.iter().map(|name| parse_field::<Label>("merge_namespaces", name)).collect();
     Ok(MergeRule::Only(labels?))
 }
 
 /// Whether the link works, in short.
-pub(super) fn brief(hub: &Hub, link: &causeway_catalog::Link) -> LinkState {
-    let (state, stale_for) = linking::state(hub, link);
-    LinkState {
+pub(super) fn link_summary(gateway_state: &GatewayState, link: &causeway_catalog::LinkRecord) -> LinkSummary {
+    let (state, stale_for) = linking::link_state(gateway_state, link);
+    LinkSummary {
         cluster: link.peer.name.to_string(),
         state: state.to_owned(),
         stale_for: stale_for.map(|silent| silent.as_secs()),
     }
 }
 
-fn shown(hub: &Hub, link: &causeway_catalog::Link, paths: &[PathStatus], refused: Vec<String>) -> Link {
-    let brief = brief(hub, link);
+fn link_to_api(
+    state: &GatewayState,
+    link: &causeway_catalog::LinkRecord,
+    paths: &[PathStatus],
+    refused: Vec<String>,
+) -> LinkInfo {
+    let summary = link_summary(state, link);
     let peer = &link.peer;
-    let told = hub.with_peer(peer.id, Told::of).unwrap_or_default();
-    Link {
-        cluster: brief.cluster,
+    let live = state.with_peer(peer.id, LiveLinkState::from_peer).unwrap_or_default();
+    LinkInfo {
+        cluster: summary.cluster,
         cluster_id: peer.id.get(),
         trust_domain: peer.trust_domain.to_string(),
         region: peer.locality.region.clone(),
-        state: brief.state,
-        stale_for: brief.stale_for,
+        state: summary.state,
+        stale_for: summary.stale_for,
         established_at: link.established_at,
-        imports: told.imports,
-        exports: hub.catalog().exports_to(&peer.name).count() as u64,
+        imports: live.imports,
+        exports: state.catalog().exports_to(&peer.name).count() as u64,
         refused,
-        gateways: link.gateways.values().map(|facts| gateway(facts, peer.id, paths, &told)).collect(),
+        gateways: link.gateways.values().map(|facts| gateway_to_api(facts, peer.id, paths, &live)).collect(),
         roots: link.roots.iter().map(|root| HEXLOWER.encode(&causeway_identity::fingerprint(root))).collect(),
-        release: told.release,
+        release: live.release,
         paused: link.paused,
         peer_paused: link.peer_paused,
-        merge_namespaces: told_merge(&link.merge_namespaces),
-        stale: told_stale(link.stale),
+        merge_namespaces: merge_rule_to_api(&link.merge_namespaces),
+        stale: stale_policy_to_api(link.stale),
         transit: link.transit,
-        via: linking::via(hub, peer.id),
+        via: linking::via(state, peer.id),
         warnings: Vec::new(),
     }
 }
 
 /// What there is to say of the namespaces in which services are to merge.
-fn unknown(hub: &Hub, namespaces: Option<&[String]>) -> Vec<Warning> {
-    let names = Names::new(hub);
+fn namespace_warnings(state: &GatewayState, namespaces: Option<&[String]>) -> Vec<ApiWarning> {
+    let names = NameChecker::new(state);
     let named = namespaces.unwrap_or_default().iter().filter(|name| *name != "*");
     let warn =
-        |name: &String| names.warn(Takes::Namespace, "merge_namespaces", name, "nothing is merged there");
+        |name: &String| names.check(NameKind::Namespace, "merge_namespaces", name, "nothing is merged there");
     named.filter_map(warn).collect()
 }
 
 /// What is known of a linked cluster beside the registry.
 #[derive(Default)]
-struct Told {
+struct LiveLinkState {
     imports: u64,
     release: Option<String>,
     control: Vec<NodeId>,
     /// This gateway's pairs, and the verdict on each in words.
-    pairs: BTreeMap<NodeId, (PairStatus, Option<String>)>,
+    pairs: BTreeMap<NodeId, (PairStats, Option<String>)>,
 }
 
-impl Told {
-    fn of(peer: &Peer) -> Self {
-        let worded = |(node, pair): (NodeId, PairStatus)| {
-            let words = pair.verdict.map(|verdict| peer.health.words(verdict));
-            (node, (pair, words))
+impl LiveLinkState {
+    fn from_peer(peer: &LinkedCluster) -> Self {
+        let with_description = |(node, pair): (NodeId, PairStats)| {
+            let description = pair.verdict.map(|verdict| peer.health.describe(verdict));
+            (node, (pair, description))
         };
         let open = peer.sessions.iter().filter(|(_, count)| **count > 0);
         Self {
             imports: peer.imports.len() as u64,
             release: peer.release.clone(),
             control: open.map(|(&node, _)| node).collect(),
-            pairs: peer.health.pairs(Instant::now()).into_iter().map(worded).collect(),
+            pairs: peer.health.pairs(Instant::now()).into_iter().map(with_description).collect(),
         }
     }
 }
 
-fn gateway(facts: &GatewayFacts, cluster: ClusterId, paths: &[PathStatus], told: &Told) -> LinkGateway {
+fn gateway_to_api(
+    facts: &GatewayFacts,
+    cluster: ClusterId,
+    paths: &[PathStatus],
+    live: &LiveLinkState,
+) -> LinkGatewayInfo {
     let path = paths.iter().find(|path| path.cluster == Some(cluster) && path.node == facts.node);
-    let pair = told.pairs.get(&facts.node);
+    let pair = live.pairs.get(&facts.node);
     let status = pair.map(|(status, _)| status);
     let named = || facts.link_addrs.first().map(ToString::to_string).unwrap_or_default();
-    LinkGateway {
+    LinkGatewayInfo {
         node: facts.node.to_string(),
         addr: path.map_or_else(named, |path| path.addr.to_string()),
         ports: path.map_or((0, 0), |path| (path.ports_alive, path.ports)),
         rtt_us: path.and_then(|path| path.srtt_us),
-        control: told.control.contains(&facts.node),
+        control: live.control.contains(&facts.node),
         rtt_control_us: status
             .and_then(|pair| pair.rtt)
             .map(|rtt| u32::try_from(rtt.as_micros()).unwrap_or(u32::MAX)),
         loss_in: status.and_then(|pair| pair.loss_in),
         loss_out: status.and_then(|pair| pair.loss_out),
-        verdict: pair.and_then(|(_, words)| words.clone()),
+        verdict: pair.and_then(|(_, description)| description.clone()),
     }
 }
 
 /// Offers of `cluster` that do not count here, and why: those that were refused, the newest first, then those that contradict what
 /// is known of the service.
-async fn refused(hub: &Hub, cluster: ClusterId) -> Vec<String> {
-    let (mut refused, offered) = hub
+async fn refused(state: &GatewayState, cluster: ClusterId) -> Vec<String> {
+    let (mut refused, offered) = state
         .with_peer(cluster, |peer| {
             let newest =
                 peer.refused.newest.iter().rev().map(|offer| format!("{}: {}", offer.name, offer.fault));
-            let over_cap = peer.imports.is_over_cap().then(|| OVER_CAP.to_owned());
+            let over_cap = peer.imports.is_over_cap().then(|| OVER_LIMIT_MESSAGE.to_owned());
             let names: Vec<ServiceName> = peer.imports.imports().map(|import| import.name()).collect();
             (over_cap.into_iter().chain(newest).collect::<Vec<_>>(), names)
         })
@@ -290,15 +305,16 @@ async fn refused(hub: &Hub, cluster: ClusterId) -> Vec<String> {
         if count % 256 == 255 {
             tokio::task::yield_now().await;
         }
-        let conflicts = hub.service(name, hub.operator()).conflicts;
-        refused.extend(conflicts.iter().filter(|conflict| conflict.cluster == cluster).map(explain));
+        let conflicts = state.service(name, state.operator_requester()).conflicts;
+        refused
+            .extend(conflicts.iter().filter(|conflict| conflict.cluster == cluster).map(describe_conflict));
     }
     refused.truncate(MAX_REFUSED);
     refused
 }
 
-fn explain(conflict: &Conflict) -> String {
-    format!("{}: {}", conflict.service, conflict.why)
+fn describe_conflict(conflict: &OfferConflict) -> String {
+    format!("{}: {}", conflict.service, conflict.reason)
 }
 
 #[cfg(test)]
@@ -329,14 +345,14 @@ mod tests {
             link_addrs: vec!["gw.example.org:7443".parse().unwrap()],
         };
         let cluster = ClusterId::new(9).unwrap();
-        let pair = PairStatus {
+        let pair = PairStats {
             rtt: Some(Duration::from_millis(81)),
             loss_in: Some(0),
             loss_out: Some(5),
             verdict: None,
         };
         let pairs = [(NodeId(3), (pair, Some("up".to_owned())))].into();
-        let told = Told { control: vec![NodeId(3)], pairs, ..Told::default() };
+        let live = LiveLinkState { control: vec![NodeId(3)], pairs, ..LiveLinkState::default() };
         let path = |cluster, node| PathStatus {
             cluster,
             node: NodeId(node),
@@ -346,15 +362,21 @@ mod tests {
             ports: 2,
             srtt_us: Some(80_000),
         };
-        let shown = gateway(&facts, cluster, &[path(None, 3), path(Some(cluster), 4)], &told);
-        assert_eq!((shown.addr.as_str(), shown.ports, shown.rtt_us), ("gw.example.org:7443", (0, 0), None));
-        let shown = gateway(&facts, cluster, &[path(None, 3), path(Some(cluster), 3)], &told);
+        let link_to_api = gateway_to_api(&facts, cluster, &[path(None, 3), path(Some(cluster), 4)], &live);
         assert_eq!(
-            (shown.addr.as_str(), shown.ports, shown.rtt_us),
+            (link_to_api.addr.as_str(), link_to_api.ports, link_to_api.rtt_us),
+            ("gw.example.org:7443", (0, 0), None)
+        );
+        let link_to_api = gateway_to_api(&facts, cluster, &[path(None, 3), path(Some(cluster), 3)], &live);
+        assert_eq!(
+            (link_to_api.addr.as_str(), link_to_api.ports, link_to_api.rtt_us),
             ("192.0.2.1:7443", (1, 2), Some(80_000))
         );
-        assert!(shown.control);
-        assert_eq!((shown.rtt_control_us, shown.loss_in, shown.loss_out), (Some(81_000), Some(0), Some(5)));
-        assert_eq!(shown.verdict.as_deref(), Some("up"));
+        assert!(link_to_api.control);
+        assert_eq!(
+            (link_to_api.rtt_control_us, link_to_api.loss_in, link_to_api.loss_out),
+            (Some(81_000), Some(0), Some(5))
+        );
+        assert_eq!(link_to_api.verdict.as_deref(), Some("up"));
     }
 }

@@ -1,12 +1,13 @@
 //! The handlers over a gateway's real hub, without other gateways or sidecars.
 
 use super::api::{
-    Check, CreatedToken, Export, Gateway, Link, Problem, Service, ServiceEvent, ServicePage, Status, Token,
+    ApiProblem, CheckResult, CreatedToken, ExportInfo, GatewayDetail, LinkInfo, ServiceEvent, ServiceInfo,
+    ServicePage, StatusResponse, TokenInfo,
 };
 use super::router;
 use super::tests::{Answer, ask};
-use crate::hub;
-use causeway_wire::token::JoinToken;
+use crate::state;
+use causeway_wire::join_token::JoinToken;
 use serde::de::DeserializeOwned;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,16 +19,16 @@ const SOON: Duration = Duration::from_secs(20);
 
 struct Fixture {
     addr: SocketAddr,
-    gateway: hub::fixture::Fixture,
+    gateway: state::fixture::Fixture,
 }
 
 impl Fixture {
     /// The first gateway of cluster `iad`, with its admin API over plain HTTP.
     async fn start() -> Self {
-        let gateway = hub::fixture::Fixture::start().await;
+        let gateway = state::fixture::Fixture::start().await;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
-        let router = router(gateway.hub.clone(), gateway.peers.clone(), "sesame".into());
+        let router = router(gateway.state.clone(), gateway.peers.clone(), "sesame".into());
         let service = router.into_make_service_with_connect_info::<SocketAddr>();
         tokio::spawn(async move { axum::serve(listener, service).await });
         Self { addr, gateway }
@@ -49,7 +50,8 @@ impl Fixture {
 
     async fn refused(&self, request: &str, body: &str) -> (u16, String) {
         let (status, body) = self.ask(request, body).await;
-        let problem: Problem = serde_json::from_str(&body).unwrap_or_else(|error| panic!("{error}: {body}"));
+        let problem: ApiProblem =
+            serde_json::from_str(&body).unwrap_or_else(|error| panic!("{error}: {body}"));
         (status, problem.reason)
     }
 
@@ -65,19 +67,19 @@ impl Fixture {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_looks_around() {
     let gateway = Fixture::start().await;
-    let status: Status = gateway.get("/v1/status").await;
+    let status: StatusResponse = gateway.get("/v1/status").await;
     assert_eq!((status.cluster.as_str(), status.role.as_str(), status.services), ("iad", "gateway", 0));
     assert!(status.registry.writable && status.registry.role == "leader", "{status:?}");
     assert!(
         status.listen[0].starts_with("127.0.0.1:") && status.svid_expires_at > 1_700_000_000,
         "{status:?}"
     );
-    let gateways: Vec<Gateway> = gateway.get("/v1/gateways").await;
+    let gateways: Vec<GatewayDetail> = gateway.get("/v1/gateways").await;
     assert_eq!((gateways.len(), gateways[0].registry.as_str(), gateways[0].alive), (1, "leader", None));
-    assert!(gateway.get::<Vec<Link>>("/v1/links").await.is_empty());
-    assert!(gateway.get::<Vec<super::api::Workload>>("/v1/workloads").await.is_empty());
-    let checks: Vec<Check> = gateway.get("/v1/check").await;
-    let failed: Vec<&Check> = checks.iter().filter(|check| check.state == "failed").collect();
+    assert!(gateway.get::<Vec<LinkInfo>>("/v1/links").await.is_empty());
+    assert!(gateway.get::<Vec<super::api::WorkloadInfo>>("/v1/workloads").await.is_empty());
+    let checks: Vec<CheckResult> = gateway.get("/v1/check").await;
+    let failed: Vec<&CheckResult> = checks.iter().filter(|check| check.state == "failed").collect();
     assert!(failed.is_empty() && checks.iter().any(|check| check.name == "registry"), "{failed:?}");
     assert_eq!(gateway.refused("GET /v1/links/phx", "").await, (404, "link-unknown".into()));
     assert_eq!(gateway.refused("DELETE /v1/links/phx", "").await, (404, "link-unknown".into()));
@@ -96,13 +98,13 @@ async fn tokens_are_made_listed_and_revoked() {
     let token: JoinToken = made.token.parse().unwrap();
     assert_eq!(
         token.core.gateways[0].to_string(),
-        gateway.gateway.hub.forwarder.sockets().listen[0].to_string()
+        gateway.gateway.state.forwarder.sockets().listen[0].to_string()
     );
     assert!(
         gateway
             .gateway
-            .hub
-            .own_bundle(&gateway.gateway.hub.catalog())
+            .state
+            .own_bundle(&gateway.gateway.state.catalog())
             .roots
             .iter()
             .any(|root| { causeway_identity::fingerprint(root) == token.core.root_fingerprint })
@@ -110,7 +112,7 @@ async fn tokens_are_made_listed_and_revoked() {
     let invite: CreatedToken =
         gateway.ok("POST /v1/links/invite", r#"{"for_cluster":"phx","ttl_seconds":60}"#).await;
     let states = || async {
-        let tokens: Vec<Token> = gateway.get("/v1/tokens").await;
+        let tokens: Vec<TokenInfo> = gateway.get("/v1/tokens").await;
         let mut states: Vec<_> =
             tokens.into_iter().map(|token| (token.id, token.role, token.state)).collect();
         states.sort_by_key(|(_, role, _)| role.clone());
@@ -144,7 +146,7 @@ async fn services_are_paged_resolved_and_exported() {
     assert_eq!((rest.services.len(), rest.services[0].name.as_str(), rest.next), (1, "front.web", None));
     let elsewhere: ServicePage = gateway.get("/v1/services?region=us-phoenix-1").await;
     assert!(elsewhere.services.is_empty());
-    let found: Service = gateway.get("/v1/resolve/payments.shop").await;
+    let found: ServiceInfo = gateway.get("/v1/resolve/payments.shop").await;
     assert_eq!((found.offers[0].origin.as_str(), found.offers[0].ports[0].as_str()), ("local", "80/http"));
     assert_eq!(gateway.refused("GET /v1/resolve/nobody.shop", "").await, (404, "service-unknown".into()));
     assert_eq!(
@@ -152,17 +154,17 @@ async fn services_are_paged_resolved_and_exported() {
         (400, "invalid-request".into())
     );
 
-    let export: Export = gateway.ok("PUT /v1/exports/payments.shop", r#"{"to":["phx"]}"#).await;
+    let export: ExportInfo = gateway.ok("PUT /v1/exports/payments.shop", r#"{"to":["phx"]}"#).await;
     assert_eq!(
         (export.to.as_slice(), export.not_linked.as_slice()),
         (&["phx".to_owned()][..], &["phx".to_owned()][..])
     );
-    let again: Export = gateway.ok("PUT /v1/exports/payments.shop", r#"{"to":["fra"]}"#).await;
+    let again: ExportInfo = gateway.ok("PUT /v1/exports/payments.shop", r#"{"to":["fra"]}"#).await;
     assert_eq!((again.to, again.handle), (vec!["fra".to_owned(), "phx".to_owned()], export.handle));
     let _: serde_json::Value = gateway.ok("DELETE /v1/exports/payments.shop?from=fra", "").await;
-    assert_eq!(gateway.get::<Vec<Export>>("/v1/exports").await[0].to, ["phx"]);
+    assert_eq!(gateway.get::<Vec<ExportInfo>>("/v1/exports").await[0].to, ["phx"]);
     let _: serde_json::Value = gateway.ok("DELETE /v1/exports/payments.shop", "").await;
-    assert!(gateway.get::<Vec<Export>>("/v1/exports").await.is_empty());
+    assert!(gateway.get::<Vec<ExportInfo>>("/v1/exports").await.is_empty());
     assert_eq!(gateway.refused("DELETE /v1/exports/payments.shop", "").await, (404, "not-exported".into()));
     assert_eq!(gateway.refused("PUT /v1/exports/nobody.shop", "{}").await, (404, "service-unknown".into()));
     assert_eq!(
@@ -173,9 +175,9 @@ async fn services_are_paged_resolved_and_exported() {
 }
 
 /// The objects of a watch.
-struct Watch(Lines<BufReader<TcpStream>>);
+struct WatchTestClient(Lines<BufReader<TcpStream>>);
 
-impl Watch {
+impl WatchTestClient {
     async fn start(addr: SocketAddr, path: &str) -> Self {
         let mut stream = TcpStream::connect(addr).await.unwrap();
         let request = format!("GET {path} HTTP/1.1\r\nHost: test\r\nAuthorization: Bearer sesame\r\n\r\n");
@@ -201,7 +203,7 @@ impl Watch {
         }
     }
 
-    async fn set(&mut self) -> Service {
+    async fn set(&mut self) -> ServiceInfo {
         match self.next().await {
             Some(ServiceEvent::Set { service }) => service,
             other => panic!("{other:?}"),
@@ -213,8 +215,8 @@ impl Watch {
 async fn a_watch_tells_everything_then_changes_until_the_drain() {
     let gateway = Fixture::start().await;
     gateway.token(r#""payments.shop:80""#).await;
-    let mut all = Watch::start(gateway.addr, "/v1/services?watch=true").await;
-    let mut one = Watch::start(gateway.addr, "/v1/services?watch=true&name=orders.shop").await;
+    let mut all = WatchTestClient::start(gateway.addr, "/v1/services?watch=true").await;
+    let mut one = WatchTestClient::start(gateway.addr, "/v1/services?watch=true&name=orders.shop").await;
     assert_eq!(all.set().await.name, "payments.shop");
     assert!(matches!(all.next().await, Some(ServiceEvent::Synced { revision }) if revision > 0));
     assert!(matches!(one.next().await, Some(ServiceEvent::Synced { .. })));
@@ -224,12 +226,12 @@ async fn a_watch_tells_everything_then_changes_until_the_drain() {
     gateway.token(r#""orders.shop""#).await;
     assert_eq!(all.set().await.name, "orders.shop");
     assert_eq!(one.set().await.name, "orders.shop");
-    let _: Export = gateway.ok("PUT /v1/exports/payments.shop", "{}").await;
+    let _: ExportInfo = gateway.ok("PUT /v1/exports/payments.shop", "{}").await;
     let exported = all.set().await;
     assert_eq!((exported.name.as_str(), exported.offers[0].exported_to[0].as_str()), ("payments.shop", "*"));
     gateway
         .gateway
-        .hub
+        .state
         .propose("test", causeway_catalog::RemoveService { name: "orders.shop".parse().unwrap() })
         .await
         .unwrap();

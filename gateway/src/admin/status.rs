@@ -1,12 +1,12 @@
 //! `/v1/status`: this gateway and its registry at a glance.
 
-use super::api::{Packets, Registry, Status};
-use super::links::brief;
-use crate::hub::Hub;
+use super::api::{PacketTotals, RegistryInfo, StatusResponse};
+use super::links::link_summary;
+use crate::state::GatewayState;
 use axum::Json;
 use axum::extract::State;
 use causeway_catalog::Catalog;
-use causeway_forwarder::{DropReason, Totals};
+use causeway_forwarder::{DropReason, ForwarderTotals};
 use causeway_store::RegistryStatus;
 use causeway_wire::view::VersionInfo;
 use std::collections::BTreeMap;
@@ -17,72 +17,72 @@ pub(super) fn release() -> String {
     VersionInfo::current().release
 }
 
-pub(super) async fn show(State(hub): State<Hub>) -> Json<Status> {
+pub(super) async fn show(State(state): State<GatewayState>) -> Json<StatusResponse> {
     let (attached, workloads, imports) = {
-        let soft = hub.soft();
+        let soft = state.soft();
         let imports: usize = soft.peers.values().map(|peer| peer.imports.len()).sum();
         (soft.attached.len(), soft.presence.workload_count(), imports)
     };
-    let (cluster, catalog, node) = (hub.cluster(), hub.catalog(), &hub.node);
-    let registry_status = hub.registry.status();
-    let not_ready = hub.not_ready();
-    Json(Status {
+    let (cluster, catalog, node) = (state.cluster(), state.catalog(), &state.node);
+    let registry_status = state.registry.status();
+    let not_ready = state.readiness_blockers();
+    Json(StatusResponse {
         cluster: cluster.name.to_string(),
         cluster_id: cluster.id.get(),
         trust_domain: cluster.trust_domain.to_string(),
         node: node.id().to_string(),
-        names: names(&catalog),
+        names: gateway_names(&catalog),
         role: node.role().to_string(),
         release: release(),
         region: node.locality().region.clone(),
         zone: node.locality().zone.clone(),
         ready: not_ready.is_empty(),
         not_ready,
-        listen: texts(&hub.forwarder.sockets().listen),
-        advertised: texts(&node.addresses()),
+        listen: to_strings(&state.forwarder.sockets().listen),
+        advertised: to_strings(&node.addresses()),
         registry: registry(&registry_status),
         attached: attached as u64,
         workloads: workloads as u64,
         services: catalog.services().len() as u64,
         imports: imports as u64,
-        links: catalog.links().map(|link| brief(&hub, link)).collect(),
-        packets: packets(&hub.forwarder.totals()),
-        svid_expires_at: unix(node.svid().current().not_after()),
+        links: catalog.links().map(|link| link_summary(&state, link)).collect(),
+        packets: packets(&state.forwarder.totals()),
+        svid_expires_at: unix_secs(node.svid().current().not_after()),
     })
 }
 
-fn names(catalog: &Catalog) -> BTreeMap<String, String> {
+fn gateway_names(catalog: &Catalog) -> BTreeMap<String, String> {
     let named = catalog.gateways().filter_map(|facts| Some((facts.node, catalog.gateway_name(facts.node)?)));
     named.map(|(node, name)| (node.to_string(), name.to_string())).collect()
 }
 
-fn registry(status: &RegistryStatus) -> Registry {
-    Registry {
+fn registry(status: &RegistryStatus) -> RegistryInfo {
+    RegistryInfo {
         role: status.role.to_string(),
         leader: status.leader.map(|node| node.to_string()),
         writable: status.leader.is_some() && status.failure.is_none(),
         term: status.term,
         revision: status.applied.0,
-        voters: texts(&status.voters),
-        learners: texts(&status.learners),
+        voters: to_strings(&status.voters),
+        learners: to_strings(&status.learners),
     }
 }
 
-fn packets(totals: &Totals) -> Packets {
+fn packets(totals: &ForwarderTotals) -> PacketTotals {
     let dropped = DropReason::ALL.iter().map(|&reason| (reason.reason().to_owned(), totals.dropped(reason)));
-    Packets {
+    PacketTotals {
         received: totals.packets_in,
         forwarded: totals.packets_out,
         dropped: dropped.filter(|(_, count)| *count > 0).collect(),
     }
 }
 
-pub(super) fn texts(values: &[impl ToString]) -> Vec<String> {
+pub(super) fn to_strings(values: &[impl ToString]) -> Vec<String> {
     values.iter().map(ToString::to_string).collect()
 }
 
 /// A time as seconds since 1970.
-pub(super) fn unix(time: SystemTime) -> u64 {
+pub(super) fn unix_secs(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
@@ -119,7 +119,7 @@ pub(super) mod tests {
 
     #[test]
     fn drops_that_never_happened_are_left_out() {
-        let mut totals = Totals { packets_in: 10, packets_out: 7, ..Totals::default() };
+        let mut totals = ForwarderTotals { packets_in: 10, packets_out: 7, ..ForwarderTotals::default() };
         totals.drops[DropReason::NoPath as usize] = 3;
         let packets = packets(&totals);
         assert_eq!((packets.received, packets.forwarded), (10, 7));

@@ -1,8 +1,8 @@
 //! The guard of the router, with stub handlers: who gets in, and that whatever fails is a problem in JSON.
 
-use super::api::{CreateToken, Problem, ServiceQuery};
-use super::authorize::{Operator, bearer, is_same};
-use super::extract::{Actor, Ask, Body, Segment};
+use super::api::{ApiProblem, CreateTokenRequest, ServiceQuery};
+use super::authorize::{AdminPrincipal, bearer_token, credentials_match};
+use super::extract::{AuditActor, JsonBody, PathParam, QueryParams};
 use super::*;
 use axum::Json;
 use axum::http::header::AUTHORIZATION;
@@ -18,16 +18,17 @@ const KEY: &str = "sesame";
 
 async fn start() -> SocketAddr {
     let routes = Router::new()
-        .route("/v1/tokens", post(async |Body(token): Body<CreateToken>| Json(token.role)))
-        .route("/v1/services", get(async |Ask(query): Ask<ServiceQuery>| Json(query.limit)))
+        .route("/v1/tokens", post(async |JsonBody(token): JsonBody<CreateTokenRequest>| Json(token.role)))
+        .route("/v1/services", get(async |QueryParams(query): QueryParams<ServiceQuery>| Json(query.limit)))
         .route(
             "/v1/links/{cluster}",
-            get(async |Segment(cluster): Segment, by: Actor| Json((cluster, by.0))),
+            get(async |PathParam(cluster): PathParam, by: AuditActor| Json((cluster, by.0))),
         );
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
-    let identify: Identify = Arc::new(|shown: &str| is_same(shown, KEY).then(Operator::shared));
-    let service = guard(routes, identify).into_make_service_with_connect_info::<SocketAddr>();
+    let identify: AdminAuthenticator =
+        Arc::new(|shown: &str| credentials_match(shown, KEY).then(AdminPrincipal::shared));
+    let service = with_common_layers(routes, identify).into_make_service_with_connect_info::<SocketAddr>();
     tokio::spawn(async move { axum::serve(listener, service).await });
     addr
 }
@@ -53,7 +54,7 @@ pub(super) async fn ask(addr: SocketAddr, request: &str, authorization: &str, bo
     (head[9..12].parse().unwrap(), body.to_owned())
 }
 
-async fn problem(addr: SocketAddr, request: &str, body: &str) -> (u16, Problem) {
+async fn problem(addr: SocketAddr, request: &str, body: &str) -> (u16, ApiProblem) {
     let (status, body) = ask(addr, request, "Bearer sesame", body).await;
     (status, serde_json::from_str(&body).unwrap_or_else(|error| panic!("{error}: {body}")))
 }
@@ -65,7 +66,7 @@ async fn nobody_gets_in_without_the_credential() {
     {
         for path in ["/v1/services", "/nowhere"] {
             let (status, body) = ask(addr, &format!("GET {path}"), authorization, "").await;
-            let problem: Problem = serde_json::from_str(&body).unwrap();
+            let problem: ApiProblem = serde_json::from_str(&body).unwrap();
             assert_eq!((status, problem.reason.as_str()), (401, "unauthorized"), "{authorization:?}");
             assert!(problem.message.contains("--context"), "{}", problem.message);
         }
@@ -79,9 +80,9 @@ fn an_empty_credential_lets_nobody_in_and_two_are_one_too_many() {
         let pair = |value: &&'static str| (AUTHORIZATION, HeaderValue::from_static(value));
         values.iter().map(pair).collect::<HeaderMap>()
     };
-    assert!(!is_same("", ""));
-    assert_eq!(bearer(&header(&["Bearer sesame"])), Some(KEY));
-    assert_eq!(bearer(&header(&["Bearer sesame", "Bearer sesame"])), None);
+    assert!(!credentials_match("", ""));
+    assert_eq!(bearer_token(&header(&["Bearer sesame"])), Some(KEY));
+    assert_eq!(bearer_token(&header(&["Bearer sesame", "Bearer sesame"])), None);
 }
 
 #[tokio::test]
@@ -116,7 +117,7 @@ async fn a_malformed_request_names_the_field() {
 #[tokio::test]
 async fn a_large_body_is_refused() {
     let addr = start().await;
-    let (status, told) = problem(addr, "POST /v1/tokens", &"x".repeat(MAX_BODY + 1)).await;
+    let (status, told) = problem(addr, "POST /v1/tokens", &"x".repeat(MAX_BODY_BYTES + 1)).await;
     assert_eq!((status, told.reason.as_str()), (413, "too-large"));
 }
 

@@ -1,55 +1,57 @@
 //! `/v1/tokens`: join tokens and link invites, as one list.
 
-use super::api::{CreateToken, CreatedToken, Token, Warning};
-use super::authorize::Operator;
-use super::change;
+use super::api::{ApiWarning, CreateTokenRequest, CreatedToken, TokenInfo};
+use super::authorize::AdminPrincipal;
 use super::error::ApiError;
-use super::extract::{Actor, Body, Segment, parse};
-use super::names::Names;
-use crate::hub::Hub;
-use crate::protocols;
-use crate::tokens::{Fresh, TokenFault, addresses, mint, plan};
+use super::extract::{AuditActor, JsonBody, PathParam, parse_field};
+use super::name_check::NameChecker;
+use super::propose_change;
+use crate::join_tokens::{TokenRequestError, TokenSeed, addresses, mint, plan};
+use crate::protocol_mismatch;
+use crate::state::GatewayState;
 use axum::extract::State;
 use axum::{Extension, Json};
 use causeway_catalog::{
-    Catalog, Invite, InviteId, OperatorRole, Refusal, RevokeInvite, RevokeToken, ServiceDeclaration, TokenId,
-    TokenKind,
+    Catalog, InviteId, InviteRecord, OperatorRole, Refusal, RevokeInvite, RevokeToken, ServiceDeclaration,
+    TokenId, TokenKind,
 };
 use causeway_model::{PortSet, ServicePort};
 use serde_json::{Value, json};
 
 pub(super) async fn create(
-    State(hub): State<Hub>,
-    actor: Actor,
-    Extension(operator): Extension<Operator>,
-    Body(request): Body<CreateToken>,
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    Extension(operator): Extension<AdminPrincipal>,
+    JsonBody(request): JsonBody<CreateTokenRequest>,
 ) -> Result<Json<CreatedToken>, ApiError> {
-    let cluster = hub.cluster();
+    let cluster = state.cluster();
     let plan = plan(&request, &cluster.trust_domain)?;
     let fingerprint = {
-        let catalog = hub.catalog();
-        let root =
-            catalog.cluster().and_then(|cluster| cluster.ca.active_root_der()).ok_or(TokenFault::NotReady)?;
+        let catalog = state.catalog();
+        let root = catalog
+            .cluster()
+            .and_then(|cluster| cluster.ca.active_root_der())
+            .ok_or(TokenRequestError::NotReady)?;
         causeway_identity::fingerprint(root)
     };
-    let gateways = addresses(hub.node.id(), &hub.gateways());
+    let gateways = addresses(state.node.id(), &state.gateways());
     let fresh =
-        Fresh { id: rand::random(), secret: rand::random(), now: causeway_runtime::clock::unix_now() };
+        TokenSeed { id: rand::random(), secret: rand::random(), now: causeway_runtime::clock::unix_now() };
     let (token, mut command) = mint(&plan, &cluster, fingerprint, gateways, &fresh)?;
     if matches!(command.kind, TokenKind::Gateway { .. }) {
-        operator.check(OperatorRole::Admin, "creating a token for a gateway")?;
+        operator.require_role(OperatorRole::Admin, "creating a token for a gateway")?;
     }
     let mut warnings = Vec::new();
     if let TokenKind::Workload { services, .. } = &mut command.kind {
-        let catalog = hub.catalog();
-        warnings = differing(services, &catalog);
-        speak_as_declared(services, &catalog);
+        let catalog = state.catalog();
+        warnings = protocol_warnings(services, &catalog);
+        inherit_declared_protocols(services, &catalog);
     }
-    let masked = hub.node.mask_verifier(&token.core.id, command.verifier.0);
-    command.verifier = masked.map_err(|error| ApiError::of("not-ready", error))?.into();
-    leave_declared(&hub.catalog(), &mut command.kind);
-    warnings.extend(imported(&hub, &command.kind));
-    change(&hub, &actor, command).await?;
+    let masked = state.node.mask_verifier(&token.core.id, command.verifier.0);
+    command.verifier = masked.map_err(|error| ApiError::from_reason("not-ready", error))?.into();
+    omit_declared_ports(&state.catalog(), &mut command.kind);
+    warnings.extend(imported_name_warnings(&state, &command.kind));
+    propose_change(&state, &actor, command).await?;
     tracing::info!(token = token.core.id_text(), role = request.role, by = actor.0, "join token created");
     Ok(Json(CreatedToken {
         id: token.core.id_text(),
@@ -60,7 +62,7 @@ pub(super) async fn create(
 }
 
 /// A port without a protocol speaks what is declared for it.
-fn speak_as_declared(services: &mut [ServiceDeclaration], catalog: &Catalog) {
+fn inherit_declared_protocols(services: &mut [ServiceDeclaration], catalog: &Catalog) {
     for service in services {
         if let Some(known) = catalog.service(&service.name) {
             service.ports = service.ports.as_declared(&known.ports);
@@ -69,13 +71,13 @@ fn speak_as_declared(services: &mut [ServiceDeclaration], catalog: &Catalog) {
 }
 
 /// What there is to say of ports that are declared with another protocol.
-fn differing(services: &[ServiceDeclaration], catalog: &Catalog) -> Vec<Warning> {
+fn protocol_warnings(services: &[ServiceDeclaration], catalog: &Catalog) -> Vec<ApiWarning> {
     let of_service = |service: &ServiceDeclaration| {
         let declared = catalog.service(&service.name).map(|known| known.ports.clone()).unwrap_or_default();
         let name = service.name.to_string();
-        protocols::differences(&service.name, &service.ports, &declared).into_iter().map(move |difference| {
-            Warning {
-                reason: protocols::REASON.to_owned(),
+        protocol_mismatch::differences(&service.name, &service.ports, &declared).into_iter().map(move |difference| {
+            ApiWarning {
+                reason: protocol_mismatch::REASON.to_owned(),
                 path: "services".to_owned(),
                 name: name.clone(),
                 closest: None,
@@ -88,33 +90,33 @@ fn differing(services: &[ServiceDeclaration], catalog: &Catalog) -> Vec<Warning>
     services.iter().flat_map(of_service).collect()
 }
 
-pub(super) async fn list(State(hub): State<Hub>) -> Json<Vec<Token>> {
-    Json(tokens(&hub.catalog(), causeway_runtime::clock::unix_now()))
+pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<TokenInfo>> {
+    Json(tokens(&state.catalog(), causeway_runtime::clock::unix_now()))
 }
 
 pub(super) async fn revoke(
-    State(hub): State<Hub>,
-    actor: Actor,
-    Segment(id): Segment,
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    PathParam(id): PathParam,
 ) -> Result<Json<Value>, ApiError> {
-    let id: TokenId = parse("token id", &id.to_ascii_lowercase())?;
+    let id: TokenId = parse_field("token id", &id.to_ascii_lowercase())?;
     let invite = InviteId(id.0);
     // this replica may not know it yet
-    let catalog = hub.registry.current().await?;
+    let catalog = state.registry.current().await?;
     match (catalog.token(id), catalog.invite(invite)) {
-        (Some(causeway_catalog::Token { kind: TokenKind::Operator { name, .. }, .. }), _) => {
+        (Some(causeway_catalog::TokenRecord { kind: TokenKind::Operator { name, .. }, .. }), _) => {
             let message = format!("{id} is the credential of {name}: causeway credential revoke {name}");
-            return Err(ApiError::of("token-kind", message));
+            return Err(ApiError::from_reason("token-kind", message));
         }
-        (None, Some(_)) => change(&hub, &actor, RevokeInvite { id: invite }).await?,
-        _ => change(&hub, &actor, RevokeToken { id }).await?,
+        (None, Some(_)) => propose_change(&state, &actor, RevokeInvite { id: invite }).await?,
+        _ => propose_change(&state, &actor, RevokeToken { id }).await?,
     };
     tracing::info!(token = %id, by = actor.0, "token revoked");
     Ok(Json(json!({})))
 }
 
 /// Takes ports out of `kind` where their service has these and others: a token for some of its ports is one for the service.
-fn leave_declared(catalog: &Catalog, kind: &mut TokenKind) {
+fn omit_declared_ports(catalog: &Catalog, kind: &mut TokenKind) {
     let TokenKind::Workload { services, .. } = kind else { return };
     for service in services {
         let Some(declared) = catalog.service(&service.name).map(|known| &known.ports) else { continue };
@@ -126,58 +128,60 @@ fn leave_declared(catalog: &Catalog, kind: &mut TokenKind) {
 }
 
 /// What there is to say of services that the cluster would have beside those of the same name that it imports.
-fn imported(hub: &Hub, kind: &TokenKind) -> Vec<Warning> {
+fn imported_name_warnings(state: &GatewayState, kind: &TokenKind) -> Vec<ApiWarning> {
     let TokenKind::Workload { services, .. } = kind else { return Vec::new() };
     let effect = "the token makes another service of that name in this cluster";
-    let names = Names::new(hub);
+    let names = NameChecker::new(state);
     let warning =
-        |service: &ServiceDeclaration| names.imported("services", &service.name.to_string(), effect);
+        |service: &ServiceDeclaration| names.check_imported("services", &service.name.to_string(), effect);
     services.iter().filter_map(warning).collect()
 }
 
 /// All tokens and invites, oldest first. The credentials of operators have a list of their own.
-fn tokens(catalog: &Catalog, now: u64) -> Vec<Token> {
+fn tokens(catalog: &Catalog, now: u64) -> Vec<TokenInfo> {
     let joins = catalog.tokens().filter_map(|token| Some((token.created_at, join_token(token, now)?)));
     let invites = catalog.invites().map(|invite| (invite.created_at, link_token(invite, now)));
-    let mut all: Vec<(u64, Token)> = joins.chain(invites).collect();
+    let mut all: Vec<(u64, TokenInfo)> = joins.chain(invites).collect();
     all.sort_by(|(a_at, a), (b_at, b)| (a_at, &a.id).cmp(&(b_at, &b.id)));
     all.into_iter().map(|(_, token)| token).collect()
 }
 
-fn join_token(token: &causeway_catalog::Token, now: u64) -> Option<Token> {
+fn join_token(token: &causeway_catalog::TokenRecord, now: u64) -> Option<TokenInfo> {
     let (role, identity, services) = match &token.kind {
-        TokenKind::Workload { identity, services } => {
-            ("workload".to_owned(), Some(identity.to_string()), services.iter().map(declared).collect())
-        }
+        TokenKind::Workload { identity, services } => (
+            "workload".to_owned(),
+            Some(identity.to_string()),
+            services.iter().map(format_declaration).collect(),
+        ),
         TokenKind::Gateway { role } => (role.to_string(), None, Vec::new()),
         TokenKind::Operator { .. } => return None,
     };
-    Some(Token {
+    Some(TokenInfo {
         id: token.id.to_string(),
         role,
         identity,
         services,
         uses_left: token.uses_left,
         expires_at: token.expires_at,
-        state: state(&token.check(now)),
+        state: token_state(&token.check(now)),
     })
 }
 
-fn link_token(invite: &Invite, now: u64) -> Token {
-    let verdict = invite.check(now);
-    Token {
+fn link_token(invite: &InviteRecord, now: u64) -> TokenInfo {
+    let validity = invite.check(now);
+    TokenInfo {
         id: invite.id.to_string(),
         role: "link".into(),
         identity: None,
         services: Vec::new(),
-        uses_left: u32::from(!matches!(verdict, Err(Refusal::InviteUsed { .. }))),
+        uses_left: u32::from(!matches!(validity, Err(Refusal::InviteUsed { .. }))),
         expires_at: invite.expires_at,
-        state: state(&verdict),
+        state: token_state(&validity),
     }
 }
 
 /// As `CreateToken` takes it.
-fn declared(service: &ServiceDeclaration) -> String {
+fn format_declaration(service: &ServiceDeclaration) -> String {
     if service.ports.is_empty() {
         service.name.to_string()
     } else {
@@ -185,8 +189,8 @@ fn declared(service: &ServiceDeclaration) -> String {
     }
 }
 
-fn state(verdict: &Result<(), Refusal>) -> String {
-    match verdict {
+fn token_state(validity: &Result<(), Refusal>) -> String {
+    match validity {
         Ok(()) => "valid",
         Err(Refusal::TokenRevoked { .. } | Refusal::InviteRevoked { .. }) => "revoked",
         Err(Refusal::TokenUsedUp { .. } | Refusal::InviteUsed { .. }) => "used-up",
@@ -201,8 +205,8 @@ mod tests {
     use causeway_catalog::{InviteState, Verifier};
     use causeway_model::GatewayRole;
 
-    fn token(kind: TokenKind) -> causeway_catalog::Token {
-        causeway_catalog::Token {
+    fn token(kind: TokenKind) -> causeway_catalog::TokenRecord {
+        causeway_catalog::TokenRecord {
             id: TokenId([1; 8]),
             verifier: Verifier([0; 32]),
             kind,
@@ -235,25 +239,25 @@ mod tests {
     fn every_state_has_its_word() {
         let kind = TokenKind::Gateway { role: GatewayRole::Forwarder };
         let fresh = token(kind);
-        let word = |token: &causeway_catalog::Token, now| join_token(token, now).unwrap().state;
+        let word = |token: &causeway_catalog::TokenRecord, now| join_token(token, now).unwrap().state;
         assert_eq!(word(&fresh, 2000), "expired");
-        assert_eq!(word(&causeway_catalog::Token { uses_left: 0, ..fresh.clone() }, 1500), "used-up");
-        assert_eq!(word(&causeway_catalog::Token { revoked: true, ..fresh.clone() }, 1500), "revoked");
+        assert_eq!(word(&causeway_catalog::TokenRecord { uses_left: 0, ..fresh.clone() }, 1500), "used-up");
+        assert_eq!(word(&causeway_catalog::TokenRecord { revoked: true, ..fresh.clone() }, 1500), "revoked");
         assert_eq!(join_token(&fresh, 1500).unwrap().role, "forwarder");
-        let invite = |state| Invite {
+        let invite = |token_state| InviteRecord {
             id: InviteId([2; 8]),
             verifier: Verifier([0; 32]),
             for_cluster: None,
             expires_at: 2000,
-            state,
+            state: token_state,
             created_at: 1000,
             created_by: "operator".into(),
         };
-        let shown = |state, now| {
-            let token = link_token(&invite(state), now);
+        let shown = |token_state, now| {
+            let token = link_token(&invite(token_state), now);
             (token.role, token.state, token.uses_left)
         };
-        let row = |state: &str, left| ("link".to_owned(), state.to_owned(), left);
+        let row = |token_state: &str, left| ("link".to_owned(), token_state.to_owned(), left);
         assert_eq!(shown(InviteState::Open, 1500), row("valid", 1));
         assert_eq!(shown(InviteState::Open, 2500), row("expired", 1));
         assert_eq!(shown(InviteState::Used, 1500), row("used-up", 0));

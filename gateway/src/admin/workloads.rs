@@ -1,23 +1,23 @@
 //! `/v1/workloads`: what lives in the cluster.
 
-use super::api::Workload;
-use crate::hub::Hub;
+use super::api::WorkloadInfo;
+use crate::state::GatewayState;
 use axum::Json;
 use axum::extract::State;
 use causeway_model::{Health, NodeId};
-use causeway_presence::Row;
+use causeway_presence::WorkloadRow;
 use std::sync::Arc;
 
-pub(super) async fn list(State(hub): State<Hub>) -> Json<Vec<Workload>> {
+pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<WorkloadInfo>> {
     // the soft state is held only while pointers are copied
-    let rows: Vec<(Arc<Row>, Vec<NodeId>)> =
-        hub.soft().presence.workloads().map(|view| (view.row.clone(), view.gateways)).collect();
-    Json(rows.iter().map(|(row, gateways)| shown(row, gateways)).collect())
+    let rows: Vec<(Arc<WorkloadRow>, Vec<NodeId>)> =
+        state.soft().presence.workloads().map(|view| (view.row.clone(), view.gateways)).collect();
+    Json(rows.iter().map(|(row, gateways)| workload_to_api(row, gateways)).collect())
 }
 
-fn shown(row: &Row, gateways: &[NodeId]) -> Workload {
+fn workload_to_api(row: &WorkloadRow, gateways: &[NodeId]) -> WorkloadInfo {
     let worst = row.services.iter().map(|service| service.health).max().unwrap_or(Health::Healthy);
-    Workload {
+    WorkloadInfo {
         id: row.workload.to_string(),
         identity: row.identity.to_string(),
         services: row.services.iter().map(|service| service.name.to_string()).collect(),
@@ -33,16 +33,16 @@ fn shown(row: &Row, gateways: &[NodeId]) -> Workload {
 mod tests {
     use super::*;
     use causeway_model::{Locality, PortSet, WorkloadId};
-    use causeway_presence::ServedService;
+    use causeway_presence::WorkloadService;
 
     #[test]
     fn the_worst_health_counts() {
-        let service = |name: &str, health| ServedService {
+        let service = |name: &str, health| WorkloadService {
             name: name.parse().unwrap(),
             ports: PortSet::default(),
             health,
         };
-        let mut row = Row {
+        let mut row = WorkloadRow {
             workload: WorkloadId(7),
             identity: "spiffe://iad.mesh/ns/shop/sa/payments".parse().unwrap(),
             services: vec![service("a.b", Health::Healthy), service("c.d", Health::Draining)],
@@ -55,11 +55,11 @@ mod tests {
             seq: 1,
             attached: true,
         };
-        let workload = shown(&row, &[NodeId(1)]);
+        let workload = workload_to_api(&row, &[NodeId(1)]);
         assert_eq!((workload.id.as_str(), workload.health.as_str()), ("0000000000000007", "draining"));
         assert_eq!(workload.services, ["a.b", "c.d"]);
         assert_eq!(workload.gateways, ["0000000000000001"]);
         row.services.clear();
-        assert_eq!(shown(&row, &[]).health, "healthy");
+        assert_eq!(workload_to_api(&row, &[]).health, "healthy");
     }
 }

@@ -1,14 +1,14 @@
 //! A data directory whose gateway does not run, or does not answer: what is there, and whether it can be used. Nothing is changed.
 
-use super::Space;
-use crate::admin::api::Check;
-use crate::admin::findings::{failed, ok, space, warning};
+use super::DiskSpace;
+use crate::admin::api::CheckResult;
+use crate::admin::findings::{disk_space, failed, ok, warning};
 use crate::node::NodeFile;
 use causeway_identity::{SealKey, Svid};
 use causeway_model::{GatewayRole, NodeId};
 use causeway_runtime::DiskError;
-use causeway_runtime::files::{read_limited, refuse_link};
-use causeway_store::{Report, StoreError, examine};
+use causeway_runtime::files::{read_limited, reject_symlink};
+use causeway_store::{DatabaseReport, StoreError, examine};
 use std::fs::{File, TryLockError};
 use std::io::{ErrorKind, Read};
 use std::os::unix::fs::PermissionsExt;
@@ -16,13 +16,13 @@ use std::path::Path;
 use std::time::SystemTime;
 
 /// The largest of the small files, in bytes.
-const MAX_FILE: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 /// What to do about a file that cannot be used.
-const RESTORE: &str = "restore it from a backup of this machine, or take the gateway out (`causeway gateways remove NODE` at another \
+const RESTORE_HINT: &str = "restore it from a backup of this machine, or take the gateway out (`causeway gateways remove NODE` at another \
                        one) and join with a new --data-dir and a new token";
 
 /// What the files of the data directory `dir` show, the registry's of a gateway that does not run to its last record. Blocks.
-pub fn inspect(dir: &Path) -> Vec<Check> {
+pub fn inspect(dir: &Path) -> Vec<CheckResult> {
     const NAME: &str = "data directory";
     let shown = dir.display();
     if let Err(error) = std::fs::read_dir(dir) {
@@ -36,13 +36,13 @@ pub fn inspect(dir: &Path) -> Vec<Check> {
     }
     let node = node(dir);
     let role = node.as_ref().map_or(GatewayRole::Gateway, |file| file.role);
-    let mut checks = vec![running(dir), node_check(&node), identity(dir, node.as_ref().ok())];
+    let mut checks = vec![check_process(dir), check_node(&node), check_identity(dir, node.as_ref().ok())];
     if role == GatewayRole::Gateway {
-        checks.push(seal(dir));
+        checks.push(check_seal_key(dir));
     }
-    checks.extend(registry(&dir.join("registry"), node.as_ref().ok().map(|file| file.node)));
-    checks.push(match Space::of(dir) {
-        Ok(room) => space(dir, room),
+    checks.extend(check_registry(&dir.join("registry"), node.as_ref().ok().map(|file| file.node)));
+    checks.push(match DiskSpace::of(dir) {
+        Ok(room) => disk_space(dir, room),
         Err(error) => failed(
             "disk space",
             format!("{shown} cannot be looked at"),
@@ -54,7 +54,7 @@ pub fn inspect(dir: &Path) -> Vec<Check> {
 }
 
 /// Whether a process has the directory.
-fn running(dir: &Path) -> Check {
+fn check_process(dir: &Path) -> CheckResult {
     const NAME: &str = "gateway process";
     let fix = "start it: `systemctl start causeway-gateway`; if it ends again, `journalctl -u causeway-gateway` says why";
     let Ok(mut file) = File::open(dir.join("lock")) else {
@@ -76,8 +76,8 @@ fn running(dir: &Path) -> Check {
         }
         Ok(()) => {
             let _ = file.unlock();
-            let seen = "no process has the directory";
-            failed(NAME, seen, "the gateway is stopped, was killed, or does not come up", fix)
+            let observed = "no process has the directory";
+            failed(NAME, observed, "the gateway is stopped, was killed, or does not come up", fix)
         }
     }
 }
@@ -88,15 +88,15 @@ fn node(dir: &Path) -> Result<NodeFile, String> {
     serde_json::from_slice(&bytes).map_err(|error| format!("this release cannot read it: {error}"))
 }
 
-fn node_check(node: &Result<NodeFile, String>) -> Check {
+fn check_node(node: &Result<NodeFile, String>) -> CheckResult {
     const NAME: &str = "node.json";
     match node {
         Ok(file) => ok(NAME, format!("{} {} of cluster {}", file.role, file.node, file.cluster.name)),
-        Err(cause) => failed(NAME, "cannot be used", cause.as_str(), RESTORE),
+        Err(cause) => failed(NAME, "cannot be used", cause.as_str(), RESTORE_HINT),
     }
 }
 
-fn identity(dir: &Path, node: Option<&NodeFile>) -> Check {
+fn check_identity(dir: &Path, node: Option<&NodeFile>) -> CheckResult {
     const NAME: &str = "identity.pem";
     let path = dir.join(NAME);
     let svid = read(&path)
@@ -104,26 +104,26 @@ fn identity(dir: &Path, node: Option<&NodeFile>) -> Check {
         .and_then(|text| Svid::from_pem(&text).map_err(|error| error.to_string()));
     let svid = match svid {
         Ok(svid) => svid,
-        Err(cause) => return failed(NAME, "cannot be used", cause, RESTORE),
+        Err(cause) => return failed(NAME, "cannot be used", cause, RESTORE_HINT),
     };
-    let seen = format!("SVID of {}", svid.id());
+    let observed = format!("SVID of {}", svid.id());
     if let Some(expected) = node.map(NodeFile::spiffe_id).filter(|expected| expected != svid.id()) {
-        return failed(NAME, seen, format!("node.json says that this is {expected}"), RESTORE);
+        return failed(NAME, observed, format!("node.json says that this is {expected}"), RESTORE_HINT);
     }
     if svid.not_after() <= SystemTime::now() {
         let cause =
             "it expired while the gateway was away; a signing gateway makes itself a new one at its start";
         return warning(
             NAME,
-            seen,
+            observed,
             cause,
             "start the gateway; a forwarder joins again with a new --data-dir and a new token",
         );
     }
-    private(NAME, &path, seen)
+    check_permissions(NAME, &path, observed)
 }
 
-fn seal(dir: &Path) -> Check {
+fn check_seal_key(dir: &Path) -> CheckResult {
     const NAME: &str = "seal.key";
     let path = dir.join(NAME);
     let key = read(&path)
@@ -132,37 +132,37 @@ fn seal(dir: &Path) -> Check {
     let fix = "copy it from the data directory of another signing gateway (64 hexadecimal digits, mode 0600); fine if the gateway is \
                given --seal-key-file";
     match key {
-        Ok(_) => private(NAME, &path, "present, and in order".to_owned()),
+        Ok(_) => check_permissions(NAME, &path, "present, and in order".to_owned()),
         Err(cause) => warning(NAME, "cannot be used", cause, fix),
     }
 }
 
 /// A file that is in order, if nobody else can read it.
-fn private(name: &str, path: &Path, seen: String) -> Check {
+fn check_permissions(name: &str, path: &Path, observed: String) -> CheckResult {
     let mode = std::fs::metadata(path).map_or(0, |meta| meta.permissions().mode() & 0o777);
     if mode & 0o077 == 0 {
-        return ok(name, seen);
+        return ok(name, observed);
     }
     let cause = format!("others on this machine can read it: mode {mode:04o}");
-    warning(name, seen, cause, format!("chmod 600 {}", path.display()))
+    warning(name, observed, cause, format!("chmod 600 {}", path.display()))
 }
 
 /// The registry's file in `dir`, and everything in it: a check for each thing that is wrong with it.
-fn registry(dir: &Path, node: Option<NodeId>) -> Vec<Check> {
+fn check_registry(dir: &Path, node: Option<NodeId>) -> Vec<CheckResult> {
     const NAME: &str = "registry file";
     let report = examine(dir);
     let path = &report.path;
     if report.is_in_use() {
-        let seen = format!(
+        let observed = format!(
             "{} bytes, in use by the running gateway, which checked them at its start: stop it to have them looked at",
             report.bytes
         );
-        return vec![private(NAME, path, seen)];
+        return vec![check_permissions(NAME, path, observed)];
     }
     let foreign = node.zip(report.node).filter(|(expected, found)| expected != found);
     let foreign =
         foreign.map(|(expected, found)| StoreError::WrongNode { path: path.clone(), found, expected });
-    let faults: Vec<Check> =
+    let faults: Vec<CheckResult> =
         report.faults.iter().chain(&foreign).map(|fault| fault_check(NAME, &report, fault)).collect();
     if !faults.is_empty() {
         return faults;
@@ -173,29 +173,33 @@ fn registry(dir: &Path, node: Option<NodeId>) -> Vec<Check> {
         let fix = "start the gateways that vote: whoever leads then completes it";
         return vec![warning(NAME, report.to_string(), cause, fix)];
     }
-    vec![private(NAME, path, report.to_string())]
+    vec![check_permissions(NAME, path, report.to_string())]
 }
 
 /// What is wrong, in the words that a start of the gateway ends with.
-fn fault_check(name: &str, report: &Report, fault: &StoreError) -> Check {
-    let (said, way_out) = (fault.to_string(), fault.way_out());
+fn fault_check(name: &str, report: &DatabaseReport, fault: &StoreError) -> CheckResult {
+    let (message, remedy) = (fault.to_string(), fault.advice());
     // a message that has no way out of its own says it in the middle
-    let cause = said.strip_suffix(way_out).map_or(&*said, |said| said.trim_end_matches(['-', ';', ':', ' ']));
-    let fix = if way_out.is_empty() { RESTORE } else { way_out };
+    let cause = message
+        .strip_suffix(remedy)
+        .map_or(&*message, |message| message.trim_end_matches(['-', ';', ':', ' ']));
+    let fix = if remedy.is_empty() { RESTORE_HINT } else { remedy };
     failed(name, report.to_string(), cause, fix)
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
-    refuse_link(path).and_then(|()| read_limited(path, MAX_FILE)).map_err(|error| match error.source.kind() {
-        ErrorKind::NotFound => format!("{} is missing", path.display()),
-        _ => error.to_string(),
+    reject_symlink(path).and_then(|()| read_limited(path, MAX_FILE_BYTES)).map_err(|error| {
+        match error.source.kind() {
+            ErrorKind::NotFound => format!("{} is missing", path.display()),
+            _ => error.to_string(),
+        }
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hub::fixture::Fixture;
+    use crate::state::fixture::Fixture;
 
     fn states(dir: &Path) -> Vec<(String, String)> {
         inspect(dir).into_iter().map(|check| (check.name, check.state)).collect()
@@ -208,8 +212,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_gateways_files_are_looked_at_while_it_runs_and_after() {
         let gateway = Fixture::start().await;
-        gateway.hub.node.complete().unwrap();
-        let dir = gateway.hub.node.registry_dir().parent().unwrap().to_owned();
+        gateway.state.node.finish_first_start().unwrap();
+        let dir = gateway.state.node.registry_dir().parent().unwrap().to_owned();
         let running = states(&dir);
         for name in ["gateway process", "node.json", "identity.pem", "seal.key", "registry file"] {
             assert_eq!(is(&running, name), "ok", "{name}: {:?}", inspect(&dir));
@@ -224,7 +228,7 @@ mod tests {
         assert_eq!(is(&stopped, "gateway process"), "failed");
         assert!(stopped.iter().skip(1).all(|(_, state)| state != "failed"), "{stopped:?}");
         let registry = |node| {
-            let checks = super::registry(&dir.join("registry"), Some(node));
+            let checks = super::check_registry(&dir.join("registry"), Some(node));
             let [check] = &checks[..] else { panic!("{checks:?}") };
             check.clone()
         };

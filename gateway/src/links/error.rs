@@ -50,7 +50,7 @@ pub(crate) enum LinkError {
         "link token {id} of cluster {cluster} is for cluster {invited}, and this is {own}: make one there with \
          `causeway link invite --for {own}`"
     )]
-    ForAnother {
+    WrongCluster {
         /// The token's id.
         id: String,
         /// Who made it.
@@ -121,7 +121,7 @@ pub(crate) enum LinkError {
         "cluster {cluster} made the link, but this cluster could not: {cause}; then make a new token there and accept that \
          one, or run `causeway link remove {own}` there"
     )]
-    HalfMade {
+    PartiallyEstablished {
         /// The other cluster.
         cluster: ClusterName,
         /// This cluster.
@@ -142,14 +142,14 @@ impl LinkError {
             Self::NoAddress => "link-no-address",
             Self::Forwarder => CloseCode::WrongRole.reason(),
             Self::Expired { .. } => "invite-expired",
-            Self::ForAnother { .. } => "invite-for-another",
+            Self::WrongCluster { .. } => "invite-for-another",
             Self::OwnToken { .. } => "link-own-token",
             Self::Unreachable { .. } => "link-unreachable",
             Self::TokenRefused => CloseCode::TokenRefused.reason(),
             Self::Introduction { .. } => "link-introduction",
             Self::PeerRefused { reason, .. } => reason,
             Self::Unconfirmed { .. } => "link-unconfirmed",
-            Self::HalfMade { .. } => "link-half-made",
+            Self::PartiallyEstablished { .. } => "link-half-made",
         }
     }
 
@@ -157,9 +157,9 @@ impl LinkError {
     pub(super) fn refused_by(cluster: &ClusterName, reason: &str, message: &str) -> Self {
         const MAX_SHOWN: usize = 1024;
         let own = ["no-quorum", "timeout", "registry-failed", "not-ready", "link-introduction"];
-        let words = Refusal::REASONS.iter().chain(&own).copied();
+        let reasons = Refusal::REASONS.iter().chain(&own).copied();
         let codes = CloseCode::ALL.iter().map(|code| code.reason());
-        let reason = words.chain(codes).find(|known| *known == reason).unwrap_or("link-refused");
+        let reason = reasons.chain(codes).find(|known| *known == reason).unwrap_or("link-refused");
         let shown = message.chars().take(MAX_SHOWN).map(|c| if c.is_control() { ' ' } else { c });
         Self::PeerRefused { cluster: cluster.clone(), reason, message: shown.collect() }
     }

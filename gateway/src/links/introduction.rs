@@ -1,7 +1,7 @@
 //! What clusters say of themselves: our own introduction, and the check of others'.
 
 use super::LinkError;
-use crate::hub::Hub;
+use crate::state::GatewayState;
 use causeway_identity::TrustBundle;
 use causeway_model::{GatewayFacts, GatewayRole, Locality, NodeId, TrustDomain};
 use causeway_wire::link::Introduction;
@@ -14,21 +14,21 @@ pub(super) const MAX_GATEWAYS: usize = 64;
 const MAX_ADDRESSES: usize = 16;
 
 /// What this cluster says of itself.
-pub(super) fn own(hub: &Hub) -> Result<Introduction, LinkError> {
-    let catalog = hub.catalog();
+pub(super) fn own(state: &GatewayState) -> Result<Introduction, LinkError> {
+    let catalog = state.catalog();
     if catalog.cluster().is_none() {
         return Err(LinkError::NotReady);
     }
-    let gateways = told_gateways(hub.gateways());
+    let gateways = advertised_gateways(state.gateways());
     if !gateways.iter().any(is_reachable) {
         return Err(LinkError::NoAddress);
     }
-    Ok(Introduction { cluster: hub.cluster(), bundle: hub.own_bundle(&catalog), gateways })
+    Ok(Introduction { cluster: state.cluster(), bundle: state.own_bundle(&catalog), gateways })
 }
 
 /// Gateways as linked clusters are told of them: those that hold links first, and without the addresses that are for their
 /// own cluster.
-pub(super) fn told_gateways(mut gateways: Vec<GatewayFacts>) -> Vec<GatewayFacts> {
+pub(super) fn advertised_gateways(mut gateways: Vec<GatewayFacts>) -> Vec<GatewayFacts> {
     gateways.sort_by_key(|gateway| (gateway.role, gateway.node));
     gateways.truncate(MAX_GATEWAYS);
     for gateway in &mut gateways {
@@ -44,11 +44,11 @@ pub(super) fn is_reachable(gateway: &GatewayFacts) -> bool {
 }
 
 /// Checks what a cluster says of itself, whoever it is.
-pub(super) fn check(told: &Introduction) -> Result<(), LinkError> {
-    check_locality(&told.cluster.locality)
-        .and_then(|()| check_bundle(&told.cluster.trust_domain, &told.bundle))
-        .and_then(|()| check_gateways(&told.gateways))
-        .map_err(|what| LinkError::Introduction { cluster: told.cluster.name.clone(), what })
+pub(super) fn check(introduction: &Introduction) -> Result<(), LinkError> {
+    check_locality(&introduction.cluster.locality)
+        .and_then(|()| check_bundle(&introduction.cluster.trust_domain, &introduction.bundle))
+        .and_then(|()| check_gateways(&introduction.gateways))
+        .map_err(|what| LinkError::Introduction { cluster: introduction.cluster.name.clone(), what })
 }
 
 /// Checks the trust bundle that a cluster of `trust_domain` says it has.
@@ -59,8 +59,8 @@ pub(super) fn check_bundle(trust_domain: &TrustDomain, bundle: &BundleView) -> R
             bundle.trust_domain
         ));
     }
-    let made = TrustBundle::new(trust_domain.clone(), bundle.roots.clone());
-    match made.and_then(|made| made.with_revoked(bundle.revoked.clone())) {
+    let parsed = TrustBundle::new(trust_domain.clone(), bundle.roots.clone());
+    match parsed.and_then(|parsed| parsed.with_revoked(bundle.revoked.clone())) {
         Ok(_) => Ok(()),
         Err(error) => Err(error.to_string()),
     }
@@ -176,11 +176,11 @@ pub(super) mod tests {
     #[test]
     fn peers_are_told_of_gateways_that_hold_links_first_and_of_no_inner_address() {
         let forwarder = GatewayFacts { role: GatewayRole::Forwarder, ..gateway(1) };
-        let told = told_gateways(vec![forwarder, gateway(3), gateway(2)]);
-        let nodes: Vec<u64> = told.iter().map(|gateway| gateway.node.0).collect();
+        let introduction = advertised_gateways(vec![forwarder, gateway(3), gateway(2)]);
+        let nodes: Vec<u64> = introduction.iter().map(|gateway| gateway.node.0).collect();
         assert_eq!(nodes, [2, 3, 1]);
-        assert!(told.iter().all(|gateway| gateway.cluster_addrs.is_empty()));
-        assert!(!is_reachable(&told[2]));
-        assert_eq!(told_gateways((1..100).map(gateway).collect()).len(), MAX_GATEWAYS);
+        assert!(introduction.iter().all(|gateway| gateway.cluster_addrs.is_empty()));
+        assert!(!is_reachable(&introduction[2]));
+        assert_eq!(advertised_gateways((1..100).map(gateway).collect()).len(), MAX_GATEWAYS);
     }
 }

@@ -1,37 +1,37 @@
 //! The side that is called: token holders who want to make a link, and gateways of linked clusters.
 
-use super::session::{self, PeerGateway};
-use super::{FAREWELL, HELLO_WITHIN, LinkError, introduction};
-use crate::hub::Hub;
-use causeway_catalog::{EstablishLink, Invite, InviteId, LinkKey, MergeRule};
+use super::session::{self, LinkedGateway};
+use super::{CLOSE_TIMEOUT, HELLO_TIMEOUT, LinkError, introduction};
+use crate::state::GatewayState;
+use causeway_catalog::{EstablishLink, InviteId, InviteRecord, LinkKey, MergeRule};
 use causeway_model::{GatewayRole, NodeId, SpiffeId, SpiffeRole};
 use causeway_runtime::clock::unix_now;
 use causeway_transport::{
     Connection, FrameError, FrameReader, FrameWriter, RecvStream, SendStream, close, exporter,
 };
+use causeway_wire::join_token::{EXPORTER_LABEL, PairSide, pair_proof, token_id_text, verify_pair_proof};
 use causeway_wire::link::{LinkMessage, Pair, Paired};
-use causeway_wire::token::{EXPORTER_LABEL, PairSide, pair_proof, token_id_text, verify_pair_proof};
 use causeway_wire::view::Refusal;
 use causeway_wire::{CloseCode, alpn};
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// How long an invite may take to reach this gateway's replica: it may have been made at another one a moment ago.
-const INVITE_WITHIN: Duration = Duration::from_millis(500);
+const INVITE_WAIT: Duration = Duration::from_millis(500);
 /// The most connections with one gateway of a linked cluster.
 const MAX_SESSIONS_PER_NODE: usize = 4;
 /// The most connections with all gateways of a linked cluster.
 const MAX_SESSIONS: usize = 256;
 
 /// Why a connection is closed, and what is said to the peer.
-type Closing = (CloseCode, String);
+type LinkRejection = (CloseCode, String);
 
 /// Serves a connection that speaks `causeway-link/1`, until it ends. `client` is whom its certificate names, if it has one.
-pub(crate) async fn serve(hub: Hub, connection: Connection, client: Option<SpiffeId>) {
+pub(crate) async fn serve(state: GatewayState, connection: Connection, client: Option<SpiffeId>) {
     let remote = connection.remote_address();
     let served = match &client {
-        None => serve_stranger(&hub, &connection).await,
-        Some(id) => serve_gateway(&hub, &connection, id).await,
+        None => serve_pairing(&state, &connection).await,
+        Some(id) => serve_gateway(&state, &connection, id).await,
     };
     if let Err((code, message)) = served {
         let client = client.map_or_else(|| "nobody".to_owned(), |id| id.to_string());
@@ -40,28 +40,32 @@ pub(crate) async fn serve(hub: Hub, connection: Connection, client: Option<Spiff
     }
 }
 
-async fn serve_gateway(hub: &Hub, connection: &Connection, id: &SpiffeId) -> Result<(), Closing> {
-    let peer = admit(hub, id)?;
+async fn serve_gateway(
+    state: &GatewayState,
+    connection: &Connection,
+    id: &SpiffeId,
+) -> Result<(), LinkRejection> {
+    let peer = admit(state, id)?;
     let (send, recv) = first_stream(connection).await?;
-    session::run(hub, connection, peer, send, recv).await;
+    session::run(state, connection, peer, send, recv).await;
     Ok(())
 }
 
 /// Whose gateway `id` is, if its cluster is linked.
-fn admit(hub: &Hub, id: &SpiffeId) -> Result<PeerGateway, Closing> {
-    if hub.node.role() == GatewayRole::Forwarder {
+fn admit(state: &GatewayState, id: &SpiffeId) -> Result<LinkedGateway, LinkRejection> {
+    if state.node.role() == GatewayRole::Forwarder {
         return Err((CloseCode::WrongRole, LinkError::Forwarder.to_string()));
     }
     let node = gateway_node(id)?;
-    let catalog = hub.catalog();
+    let catalog = state.catalog();
     let Some(link) = catalog.link_by_domain(id.trust_domain()) else {
-        let own = &hub.node.cluster().name;
+        let own = &state.node.cluster().name;
         return Err((
             CloseCode::NotLinked,
             format!("{} is not linked with cluster {own}", id.trust_domain()),
         ));
     };
-    let sessions = hub.with_peer(link.peer.id, |peer| {
+    let sessions = state.with_peer(link.peer.id, |peer| {
         (peer.sessions.get(&node).copied().unwrap_or(0), peer.sessions.values().sum::<usize>())
     });
     match sessions {
@@ -69,13 +73,13 @@ fn admit(hub: &Hub, id: &SpiffeId) -> Result<PeerGateway, Closing> {
             CloseCode::Overloaded,
             format!("too many connections are open already: {own} with this gateway, {all} with its cluster"),
         )),
-        _ => Ok(PeerGateway::of(link, node, false)),
+        _ => Ok(LinkedGateway::of(link, node, false)),
     }
 }
 
 /// The node of a gateway that may hold links. Its certificate alone says so, and what the registry has heard of it does not count:
 /// a forwarder holds no signing key, and so must not be able to introduce who does.
-fn gateway_node(id: &SpiffeId) -> Result<NodeId, Closing> {
+fn gateway_node(id: &SpiffeId) -> Result<NodeId, LinkRejection> {
     let what = match id.role() {
         SpiffeRole::Gateway(node) => return Ok(node),
         SpiffeRole::Forwarder(_) => format!("{id} is a forwarder, which holds no links"),
@@ -86,24 +90,24 @@ fn gateway_node(id: &SpiffeId) -> Result<NodeId, Closing> {
     Err((CloseCode::WrongRole, what))
 }
 
-async fn first_stream(connection: &Connection) -> Result<(SendStream, RecvStream), Closing> {
-    match timeout(HELLO_WITHIN, connection.accept_bi()).await {
+async fn first_stream(connection: &Connection) -> Result<(SendStream, RecvStream), LinkRejection> {
+    match timeout(HELLO_TIMEOUT, connection.accept_bi()).await {
         Ok(Ok(streams)) => Ok(streams),
         Ok(Err(error)) => {
             let code = CloseCode::ProtocolViolation;
             Err((code, format!("it ended before its first message: {}", FrameError::Connection(error))))
         }
         Err(_) => {
-            let wait = HELLO_WITHIN.as_secs();
+            let wait = HELLO_TIMEOUT.as_secs();
             Err((CloseCode::HelloTimeout, format!("no message within {wait} s")))
         }
     }
 }
 
 /// One attempt to make a link; the connection is closed after it, whatever came of it.
-async fn serve_stranger(hub: &Hub, connection: &Connection) -> Result<(), Closing> {
+async fn serve_pairing(state: &GatewayState, connection: &Connection) -> Result<(), LinkRejection> {
     let (send, recv) = first_stream(connection).await?;
-    let message = timeout(HELLO_WITHIN, FrameReader::new(recv).next::<LinkMessage>()).await;
+    let message = timeout(HELLO_TIMEOUT, FrameReader::new(recv).next::<LinkMessage>()).await;
     let pair = match message {
         Ok(Ok(Some(LinkMessage::Pair(pair)))) => pair,
         Ok(Ok(_)) => {
@@ -115,7 +119,7 @@ async fn serve_stranger(hub: &Hub, connection: &Connection) -> Result<(), Closin
     };
     let token = token_id_text(&pair.token);
     let cluster = pair.introduction.cluster.name.clone();
-    let (answer, closing) = match consider(hub, connection, pair).await {
+    let (reply, rejection) = match handle_pair_request(state, connection, pair).await {
         Ok(paired) => {
             tracing::info!(%cluster, token, remote = %connection.remote_address(), "link made on invitation");
             (LinkMessage::from(paired), None)
@@ -127,12 +131,12 @@ async fn serve_stranger(hub: &Hub, connection: &Connection) -> Result<(), Closin
             (LinkMessage::from(refusal), Some((CloseCode::TokenRefused, reason.to_owned())))
         }
     };
-    let told = timeout(FAREWELL, last_words(send, &answer)).await;
-    if !matches!(told, Ok(Ok(()))) {
+    let delivered = timeout(CLOSE_TIMEOUT, send_final(send, &reply)).await;
+    if !matches!(delivered, Ok(Ok(()))) {
         tracing::warn!(%cluster, token, "the answer to a link token may not have arrived");
     }
-    match closing {
-        Some(closing) => Err(closing),
+    match rejection {
+        Some(rejection) => Err(rejection),
         None => {
             close(connection, CloseCode::Done, "");
             Ok(())
@@ -141,7 +145,7 @@ async fn serve_stranger(hub: &Hub, connection: &Connection) -> Result<(), Closin
 }
 
 /// Says `message` and waits until it has arrived.
-async fn last_words(send: SendStream, message: &LinkMessage) -> Result<(), FrameError> {
+async fn send_final(send: SendStream, message: &LinkMessage) -> Result<(), FrameError> {
     let mut writer = FrameWriter::new(send);
     writer.send(message).await?;
     writer.finish()?;
@@ -151,44 +155,48 @@ async fn last_words(send: SendStream, message: &LinkMessage) -> Result<(), Frame
 }
 
 /// Makes the link if the token and the introduction are right.
-async fn consider(hub: &Hub, connection: &Connection, pair: Pair) -> Result<Paired, LinkError> {
-    if hub.node.role() == GatewayRole::Forwarder {
+async fn handle_pair_request(
+    state: &GatewayState,
+    connection: &Connection,
+    pair: Pair,
+) -> Result<Paired, LinkError> {
+    if state.node.role() == GatewayRole::Forwarder {
         return Err(LinkError::Forwarder);
     }
     let id = InviteId(pair.token);
-    let invite = invite(hub, id).await.ok_or(LinkError::TokenRefused)?;
-    let told = pair.introduction;
+    let invite = wait_for_invite(state, id).await.ok_or(LinkError::TokenRefused)?;
+    let introduction = pair.introduction;
     let key = exporter(connection, EXPORTER_LABEL, &[]).map_err(|_| LinkError::TokenRefused)?;
     let verifier =
-        hub.node.mask_verifier(&pair.token, invite.verifier.0).map_err(|_| LinkError::Forwarder)?;
+        state.node.mask_verifier(&pair.token, invite.verifier.0).map_err(|_| LinkError::Forwarder)?;
     // the proof comes first: what became of a token is told only to those who hold it
-    if !verify_pair_proof(PairSide::Accepting, &verifier, &key, &told, &pair.proof) {
+    if !verify_pair_proof(PairSide::Accepting, &verifier, &key, &introduction, &pair.proof) {
         return Err(LinkError::TokenRefused);
     }
-    invite.check_for(&told.cluster.name, unix_now())?;
-    introduction::check(&told)?;
-    let own = introduction::own(hub)?;
+    invite.check_for(&introduction.cluster.name, unix_now())?;
+    introduction::check(&introduction)?;
+    let own = introduction::own(state)?;
     let proof = pair_proof(PairSide::Inviting, &verifier, &key, &own).map_err(|error| {
         LinkError::Introduction { cluster: own.cluster.name.clone(), what: error.to_string() }
     })?;
     let link_key: [u8; 32] = rand::random();
-    let by = format!("cluster {} with invite {id}", told.cluster.name);
+    let by = format!("cluster {} with invite {id}", introduction.cluster.name);
     let command = EstablishLink {
         invite: Some(id),
-        peer: told.cluster,
-        roots: told.bundle.roots,
-        gateways: told.gateways,
+        peer: introduction.cluster,
+        roots: introduction.bundle.roots,
+        gateways: introduction.gateways,
         key: LinkKey(link_key),
         merge_namespaces: MergeRule::All,
     };
-    hub.propose(&by, command).await?;
+    state.propose(&by, command).await?;
     Ok(Paired { proof, introduction: own, key: link_key })
 }
 
 /// The invite with this id, once it is in this gateway's replica.
-async fn invite(hub: &Hub, id: InviteId) -> Option<Invite> {
-    let mut watch = hub.registry.watch();
-    let known = timeout(INVITE_WITHIN, watch.wait_for(|catalog| catalog.invite(id).is_some())).await;
+async fn wait_for_invite(state: &GatewayState, id: InviteId) -> Option<InviteRecord> {
+    let mut watch = state.registry.watch();
+    let known = timeout(INVITE_WAIT, watch.wait_for(|catalog| catalog.invite(id).is_some())).await;
     known.ok()?.ok()?.invite(id).cloned()
 }
 

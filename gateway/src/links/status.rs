@@ -3,10 +3,10 @@
 //! A link is `one-way` when packets between some two gateways arrive in one direction only and no two gateways hear each other: that
 //! says more than `down`, which it is for those who only see that nothing comes back.
 
-use super::PairStatus;
-use crate::hub::{Hub, Peer};
-use causeway_catalog::Link;
-use causeway_federation::path::Verdict;
+use super::PairStats;
+use crate::state::{GatewayState, LinkedCluster};
+use causeway_catalog::LinkRecord;
+use causeway_federation::path_health::PairConnectivity;
 use causeway_model::NodeId;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
@@ -17,28 +17,28 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 /// Whether a link works (`up`, `stale`, `down`, `one-way` or `paused`), and for how long it has been silent.
-pub(crate) fn state(hub: &Hub, link: &Link) -> (&'static str, Option<Duration>) {
+pub(crate) fn link_state(state: &GatewayState, link: &LinkRecord) -> (&'static str, Option<Duration>) {
     if link.paused || link.peer_paused {
-        let stale = hub.with_peer(link.peer.id, |peer| peer.imports.stale_for(Instant::now())).flatten();
+        let stale = state.with_peer(link.peer.id, |peer| peer.imports.stale_for(Instant::now())).flatten();
         return ("paused", stale);
     }
     let cluster = link.peer.id;
-    let reached = hub.forwarder.reaches(cluster) == Some(true)
-        || hub.transit.way(cluster).is_some()
-        || hub.forwarder.beside().get(&cluster).is_some_and(|others| !others.is_empty());
+    let reached = state.forwarder.reaches(cluster) == Some(true)
+        || state.transit.path_to(cluster).is_some()
+        || state.forwarder.sibling_reachability().get(&cluster).is_some_and(|others| !others.is_empty());
     let now = Instant::now();
-    let known = hub.with_peer(link.peer.id, |peer| {
+    let known = state.with_peer(link.peer.id, |peer| {
         (peer.sessions.len(), peer.imports.stale_for(now), peer.health.is_one_way(now))
     });
     let (sessions, stale, one_way) = known.unwrap_or_default();
     if one_way {
         return ("one-way", stale);
     }
-    (judge(sessions, stale.is_some(), reached), stale)
+    (classify(sessions, stale.is_some(), reached), stale)
 }
 
 /// `down` if traffic has no way to the peer, whatever stands besides; else `up` if the peer speaks, and `stale` if it says nothing.
-fn judge(sessions: usize, stale: bool, reached: bool) -> &'static str {
+fn classify(sessions: usize, stale: bool, reached: bool) -> &'static str {
     match (sessions > 0, stale, reached) {
         (_, _, false) => "down",
         (true, false, true) => "up",
@@ -47,11 +47,11 @@ fn judge(sessions: usize, stale: bool, reached: bool) -> &'static str {
 }
 
 /// The links as metrics: read when they are asked for.
-pub(crate) struct LinkCollector(Hub);
+pub(crate) struct LinkCollector(GatewayState);
 
 impl LinkCollector {
-    pub(crate) fn new(hub: Hub) -> Self {
-        Self(hub)
+    pub(crate) fn new(state: GatewayState) -> Self {
+        Self(state)
     }
 }
 
@@ -62,18 +62,18 @@ impl fmt::Debug for LinkCollector {
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct ClusterLabel {
+struct LinkLabels {
     cluster: String,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct PairLabel {
+struct LinkPairLabels {
     cluster: String,
     gateway: String,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct DirectionLabel {
+struct DirectionLabels {
     cluster: String,
     gateway: String,
     /// `in` for what the linked cluster's gateway sends, `out` for what this one does.
@@ -82,7 +82,7 @@ struct DirectionLabel {
 
 /// One link's values.
 #[derive(Clone, Copy, Debug, Default)]
-struct Sample {
+struct LinkSample {
     up: u64,
     sessions: u64,
     imports: u64,
@@ -92,8 +92,8 @@ struct Sample {
     over_cap: u64,
 }
 
-impl Sample {
-    fn of(peer: &Peer) -> Self {
+impl LinkSample {
+    fn of(peer: &LinkedCluster) -> Self {
         let stale = peer.imports.stale_for(Instant::now());
         Self {
             up: u64::from(!peer.sessions.is_empty() && stale.is_none()),
@@ -107,16 +107,16 @@ impl Sample {
     }
 }
 
-type Read = fn(&Sample) -> u64;
+type LinkSampleGetter = fn(&LinkSample) -> u64;
 
-const GAUGES: [(&str, &str, Read); 4] = [
+const GAUGES: [(&str, &str, LinkSampleGetter); 4] = [
     ("link_up", "Whether a linked cluster speaks: 1 or 0", |sample| sample.up),
     ("link_connections", "Connections with gateways of a linked cluster", |sample| sample.sessions),
     ("link_imports", "Services that a linked cluster offers", |sample| sample.imports),
     ("link_exports", "Services that are offered to a linked cluster", |sample| sample.exports),
 ];
 
-const COUNTERS: [(&str, &str, Read); 2] = [
+const COUNTERS: [(&str, &str, LinkSampleGetter); 2] = [
     ("link_offers_refused", "Offers of a linked cluster that were refused", |sample| sample.refused),
     ("link_offers_over_cap", "Offers of a linked cluster that the limit kept out", |sample| sample.over_cap),
 ];
@@ -124,11 +124,11 @@ const COUNTERS: [(&str, &str, Read); 2] = [
 impl Collector for LinkCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let catalog = self.0.catalog();
-        let sample = |link: &Link| {
-            let label = ClusterLabel { cluster: link.peer.name.to_string() };
-            (label, self.0.with_peer(link.peer.id, Sample::of).unwrap_or_default())
+        let sample = |link: &LinkRecord| {
+            let label = LinkLabels { cluster: link.peer.name.to_string() };
+            (label, self.0.with_peer(link.peer.id, LinkSample::of).unwrap_or_default())
         };
-        let samples: Vec<(ClusterLabel, Sample)> = catalog.links().map(sample).collect();
+        let samples: Vec<(LinkLabels, LinkSample)> = catalog.links().map(sample).collect();
         for (name, help, read) in GAUGES {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             for (label, sample) in &samples {
@@ -147,10 +147,10 @@ impl Collector for LinkCollector {
         for (label, sample) in &samples {
             ConstGauge::new(sample.stale).encode(family.encode_family(label)?)?;
         }
-        let (through, refused) = self.0.transit.counts();
+        let (via_transit, refused) = self.0.transit.counts();
         let help = "Clusters that are reached through others";
-        let through = i64::try_from(through).unwrap_or(i64::MAX);
-        ConstGauge::new(through).encode(encoder.encode_descriptor(
+        let via_transit = i64::try_from(via_transit).unwrap_or(i64::MAX);
+        ConstGauge::new(via_transit).encode(encoder.encode_descriptor(
             "transit_clusters",
             help,
             None,
@@ -164,7 +164,7 @@ impl Collector for LinkCollector {
             MetricType::Counter,
         )?)?;
         let now = Instant::now();
-        let pairs = |link: &Link| {
+        let pairs = |link: &LinkRecord| {
             let name = link.peer.name.to_string();
             let pairs = self.0.with_peer(link.peer.id, |peer| peer.health.pairs(now)).unwrap_or_default();
             pairs.into_iter().map(move |(node, pair)| (name.clone(), node, pair))
@@ -175,14 +175,16 @@ impl Collector for LinkCollector {
 
 fn encode_pairs(
     encoder: &mut DescriptorEncoder<'_>,
-    pairs: &[(String, NodeId, PairStatus)],
+    pairs: &[(String, NodeId, PairStats)],
 ) -> Result<(), fmt::Error> {
-    let label =
-        |cluster: &String, node: &NodeId| PairLabel { cluster: cluster.clone(), gateway: node.to_string() };
+    let label = |cluster: &String, node: &NodeId| LinkPairLabels {
+        cluster: cluster.clone(),
+        gateway: node.to_string(),
+    };
     let help = "Whether this gateway and a linked cluster's hear each other: 1 or 0";
     let mut family = encoder.encode_descriptor("link_pair_up", help, None, MetricType::Gauge)?;
     for (cluster, node, pair) in pairs {
-        let up = i64::from(pair.verdict == Some(Verdict::Up));
+        let up = i64::from(pair.verdict == Some(PairConnectivity::Up));
         ConstGauge::new(up).encode(family.encode_family(&label(cluster, node))?)?;
     }
     let help = "The round-trip time of heartbeats between this gateway and a linked cluster's, smoothed";
@@ -196,7 +198,7 @@ fn encode_pairs(
     for (cluster, node, pair) in pairs {
         for (direction, loss) in [("in", pair.loss_in), ("out", pair.loss_out)] {
             let Some(percent) = loss else { continue };
-            let label = DirectionLabel { cluster: cluster.clone(), gateway: node.to_string(), direction };
+            let label = DirectionLabels { cluster: cluster.clone(), gateway: node.to_string(), direction };
             ConstGauge::new(f64::from(percent) / 100.0).encode(family.encode_family(&label)?)?;
         }
     }
@@ -209,13 +211,13 @@ mod tests {
 
     #[test]
     fn a_link_is_up_only_while_the_peer_speaks_and_traffic_passes() {
-        assert_eq!(judge(1, false, false), "down", "a connection alone carries no traffic");
-        assert_eq!(judge(2, false, true), "up");
-        assert_eq!(judge(1, true, true), "stale");
-        assert_eq!(judge(1, true, false), "down");
-        assert_eq!(judge(0, true, true), "stale");
-        assert_eq!(judge(0, false, true), "stale", "nothing was ever heard");
-        assert_eq!(judge(0, true, false), "down");
-        assert_eq!(judge(0, false, false), "down");
+        assert_eq!(classify(1, false, false), "down", "a connection alone carries no traffic");
+        assert_eq!(classify(2, false, true), "up");
+        assert_eq!(classify(1, true, true), "stale");
+        assert_eq!(classify(1, true, false), "down");
+        assert_eq!(classify(0, true, true), "stale");
+        assert_eq!(classify(0, false, true), "stale", "nothing was ever heard");
+        assert_eq!(classify(0, true, false), "down");
+        assert_eq!(classify(0, false, false), "down");
     }
 }

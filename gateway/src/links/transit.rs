@@ -6,15 +6,15 @@
 
 mod replan;
 
-use crate::hub::Hub;
+use crate::state::GatewayState;
 use causeway_catalog::Catalog;
-use causeway_federation::transit::{News, Plan, Routing, Speaker};
-use causeway_forwarder::{Beside, TransitRoutes};
+use causeway_federation::transit::{RoutesChange, TransitPlan, TransitRib, TransitSessionId};
+use causeway_forwarder::{SiblingReachability, TransitRoutes};
 use causeway_model::{ClusterId, NodeId};
 use causeway_transport::gateway::transit_cluster;
 use causeway_wire::link::Routes;
 use causeway_wire::peer::{MAX_REACHED, Reaches};
-use replan::Replan;
+use replan::ReplanTimer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,110 +22,110 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
 /// How often it is looked which neighbours answer: three missed probes take about as long.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// What another gateway of this cluster said that it reaches counts for this long: it says so twice a second.
-const HEARD_WITHIN: Duration = Duration::from_secs(2);
+const SIBLING_REPORT_TTL: Duration = Duration::from_secs(2);
 /// The most clusters that one line of the log names.
-const MAX_NAMED: usize = 8;
+const MAX_LOGGED_CLUSTERS: usize = 8;
 
 /// A gateway of a linked cluster.
-type Gateway = (ClusterId, NodeId);
+type LinkedGatewayId = (ClusterId, NodeId);
 
 /// What is known of paths through other clusters.
-pub(crate) struct Transit {
-    state: Mutex<State>,
-    plan: watch::Sender<Arc<Plan>>,
+pub(crate) struct TransitRouter {
+    inner: Mutex<TransitState>,
+    plan: watch::Sender<Arc<TransitPlan>>,
     work: Notify,
 }
 
-struct State {
-    routing: Routing,
+struct TransitState {
+    routing: TransitRib,
     connections: u64,
     /// Whether each gateway of linked clusters answers directly, and since when. One that does says nothing of the others: they may be
     /// behind another wall, or hold no links.
-    direct: BTreeMap<Gateway, (bool, Instant)>,
+    direct: BTreeMap<LinkedGatewayId, (bool, Instant)>,
     /// How many connections with each gateway pass through other clusters.
-    roundabouts: BTreeMap<Gateway, usize>,
+    relayed: BTreeMap<LinkedGatewayId, usize>,
     /// The links with transit on, and the clusters that answer, as of the last plan.
-    known: (BTreeSet<ClusterId>, BTreeSet<ClusterId>),
-    replan: Replan,
+    planned_for: (BTreeSet<ClusterId>, BTreeSet<ClusterId>),
+    replan: ReplanTimer,
     /// Which linked clusters the other gateways of this one reach, and when each said so.
-    beside: BTreeMap<NodeId, (BTreeSet<ClusterId>, Instant)>,
+    sibling_reach: BTreeMap<NodeId, (BTreeSet<ClusterId>, Instant)>,
 }
 
-impl Transit {
+impl TransitRouter {
     /// Nothing is known to cluster `own`.
     pub(crate) fn new(own: ClusterId) -> Self {
-        let state = State {
-            routing: Routing::new(own),
+        let inner = TransitState {
+            routing: TransitRib::new(own),
             connections: 0,
             direct: BTreeMap::new(),
-            roundabouts: BTreeMap::new(),
-            known: Default::default(),
-            replan: Replan::default(),
-            beside: BTreeMap::new(),
+            relayed: BTreeMap::new(),
+            planned_for: Default::default(),
+            replan: ReplanTimer::default(),
+            sibling_reach: BTreeMap::new(),
         };
-        Self { state: Mutex::new(state), plan: watch::Sender::default(), work: Notify::new() }
+        Self { inner: Mutex::new(inner), plan: watch::Sender::default(), work: Notify::new() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn inner(&self) -> MutexGuard<'_, TransitState> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The plan as it is now, and as it changes.
-    pub(super) fn watch(&self) -> watch::Receiver<Arc<Plan>> {
+    pub(super) fn watch(&self) -> watch::Receiver<Arc<TransitPlan>> {
         self.plan.subscribe()
     }
 
     /// The clusters that are passed through on the way to `cluster`; `None` when there is no such way.
-    pub(super) fn way(&self, cluster: ClusterId) -> Option<Vec<ClusterId>> {
+    pub(super) fn path_to(&self, cluster: ClusterId) -> Option<Vec<ClusterId>> {
         let plan = self.plan.borrow();
         let (_, through) = plan.routes.get(&cluster)?.path.split_last()?;
         (!through.is_empty()).then(|| through.to_vec())
     }
 
     /// For how long `gateway` has answered directly (`true`), or has not.
-    pub(super) fn direct_for(&self, now: Instant, gateway: Gateway) -> (bool, Duration) {
-        let known = self.state().direct.get(&gateway).copied();
+    pub(super) fn direct_status(&self, now: Instant, gateway: LinkedGatewayId) -> (bool, Duration) {
+        let known = self.inner().direct.get(&gateway).copied();
         known
             .map_or((false, Duration::ZERO), |(direct, since)| (direct, now.saturating_duration_since(since)))
     }
 
     /// Whether a connection with `gateway` stands that passes through no other cluster.
-    pub(super) fn is_straight(&self, gateway: Gateway) -> bool {
-        self.state().routing.is_open(gateway.0, gateway.1)
+    pub(super) fn has_direct_session(&self, gateway: LinkedGatewayId) -> bool {
+        self.inner().routing.is_open(gateway.0, gateway.1)
     }
 
     /// The gateways of `cluster` with which all connections pass through other clusters.
-    pub(super) fn roundabouts(&self, cluster: ClusterId) -> Vec<NodeId> {
-        let state = self.state();
-        let of = state.roundabouts.range((cluster, NodeId(0))..=(cluster, NodeId(u64::MAX)));
-        of.map(|(&(_, node), _)| node).filter(|&node| !state.routing.is_open(cluster, node)).collect()
+    pub(super) fn relayed_only_gateways(&self, cluster: ClusterId) -> Vec<NodeId> {
+        let inner = self.inner();
+        let of = inner.relayed.range((cluster, NodeId(0))..=(cluster, NodeId(u64::MAX)));
+        of.map(|(&(_, node), _)| node).filter(|&node| !inner.routing.is_open(cluster, node)).collect()
     }
 
     /// Who of this cluster's other gateways reaches which linked cluster, by what they said lately.
-    fn beside(&self, now: Instant) -> Beside {
-        let mut state = self.state();
-        state.beside.retain(|_, (_, at)| now.saturating_duration_since(*at) < HEARD_WITHIN);
-        let mut beside = Beside::default();
-        for (&node, (clusters, _)) in &state.beside {
-            clusters.iter().for_each(|&cluster| beside.entry(cluster).or_default().push(node));
+    fn reach_via_siblings(&self, now: Instant) -> SiblingReachability {
+        let mut inner = self.inner();
+        inner.sibling_reach.retain(|_, (_, at)| now.saturating_duration_since(*at) < SIBLING_REPORT_TTL);
+        let mut reach_via_siblings = SiblingReachability::default();
+        for (&node, (clusters, _)) in &inner.sibling_reach {
+            clusters.iter().for_each(|&cluster| reach_via_siblings.entry(cluster).or_default().push(node));
         }
-        beside
+        reach_via_siblings
     }
 
     /// How many clusters are reached through others, and how many paths that were told made no sense.
     pub(super) fn counts(&self) -> (usize, u64) {
         let through = self.plan.borrow().routes.values().filter(|route| route.path.len() > 1).count();
-        (through, self.state().routing.refused())
+        (through, self.inner().routing.refused())
     }
 
     /// Takes note of which gateways answer directly, those that are given.
-    fn observe(&self, now: Instant, answers: &BTreeMap<Gateway, bool>) {
-        let mut state = self.state();
-        state.direct.retain(|gateway, _| answers.contains_key(gateway));
-        for (&gateway, &direct) in answers {
-            let known = state.direct.entry(gateway).or_insert((direct, now));
+    fn observe(&self, now: Instant, responsive: &BTreeMap<LinkedGatewayId, bool>) {
+        let mut inner = self.inner();
+        inner.direct.retain(|gateway, _| responsive.contains_key(gateway));
+        for (&gateway, &direct) in responsive {
+            let known = inner.direct.entry(gateway).or_insert((direct, now));
             if known.0 != direct {
                 *known = (direct, now);
             }
@@ -134,98 +134,108 @@ impl Transit {
 }
 
 /// A direct connection with a neighbour's gateway. What it says counts for as long as this lives.
-pub(super) struct Speaking {
-    hub: Hub,
+pub(super) struct DirectSession {
+    state: GatewayState,
     cluster: ClusterId,
-    speaker: Speaker,
+    speaker: TransitSessionId,
 }
 
-impl Speaking {
+impl DirectSession {
     /// A connection with gateway `node` of `cluster` is open; `None` if it passes through other clusters.
-    pub(super) fn new(hub: &Hub, cluster: ClusterId, node: NodeId, remote: SocketAddr) -> Option<Self> {
+    pub(super) fn new(
+        gateway_state: &GatewayState,
+        cluster: ClusterId,
+        node: NodeId,
+        remote: SocketAddr,
+    ) -> Option<Self> {
         if transit_cluster(remote).is_some() {
             return None;
         }
-        let mut state = hub.transit.state();
-        state.connections += 1;
-        let speaker = (node, state.connections);
-        state.routing.open(cluster, speaker);
-        drop(state);
-        Some(Self { hub: hub.clone(), cluster, speaker })
+        let mut inner = gateway_state.transit.inner();
+        inner.connections += 1;
+        let speaker = (node, inner.connections);
+        inner.routing.open(cluster, speaker);
+        drop(inner);
+        Some(Self { state: gateway_state.clone(), cluster, speaker })
     }
 
     /// It said so.
-    pub(super) fn hear(&self, routes: &Routes) {
-        let mut state = self.hub.transit.state();
-        let news = state.routing.handle_routes(self.cluster, self.speaker, routes);
-        state.replan.ask(Instant::now(), news);
-        drop(state);
-        self.hub.transit.work.notify_one();
+    pub(super) fn handle_routes(&self, routes: &Routes) {
+        let mut inner = self.state.transit.inner();
+        let change = inner.routing.handle_routes(self.cluster, self.speaker, routes);
+        inner.replan.schedule(Instant::now(), change);
+        drop(inner);
+        self.state.transit.work.notify_one();
     }
 }
 
-impl Drop for Speaking {
+impl Drop for DirectSession {
     fn drop(&mut self) {
-        let mut state = self.hub.transit.state();
-        state.routing.close(self.cluster, self.speaker);
-        state.replan.ask(Instant::now(), News::Less);
-        drop(state);
-        self.hub.transit.work.notify_one();
+        let mut inner = self.state.transit.inner();
+        inner.routing.close(self.cluster, self.speaker);
+        inner.replan.schedule(Instant::now(), RoutesChange::Withdrawn);
+        drop(inner);
+        self.state.transit.work.notify_one();
     }
 }
 
 /// A connection that passes through other clusters, for as long as this lives.
-pub(super) struct Roundabout {
-    hub: Hub,
-    gateway: Gateway,
+pub(super) struct RelayedSession {
+    state: GatewayState,
+    gateway: LinkedGatewayId,
 }
 
-impl Roundabout {
+impl RelayedSession {
     /// A connection with gateway `node` of `cluster` is open; `None` if it passes through no other cluster.
-    pub(super) fn new(hub: &Hub, cluster: ClusterId, node: NodeId, remote: SocketAddr) -> Option<Self> {
+    pub(super) fn new(
+        state: &GatewayState,
+        cluster: ClusterId,
+        node: NodeId,
+        remote: SocketAddr,
+    ) -> Option<Self> {
         transit_cluster(remote)?;
         let gateway = (cluster, node);
-        *hub.transit.state().roundabouts.entry(gateway).or_insert(0) += 1;
-        Some(Self { hub: hub.clone(), gateway })
+        *state.transit.inner().relayed.entry(gateway).or_insert(0) += 1;
+        Some(Self { state: state.clone(), gateway })
     }
 
     /// Whether a direct connection has taken its place.
-    pub(super) fn is_over(&self) -> bool {
-        self.hub.transit.is_straight(self.gateway)
+    pub(super) fn is_superseded(&self) -> bool {
+        self.state.transit.has_direct_session(self.gateway)
     }
 }
 
-impl Drop for Roundabout {
+impl Drop for RelayedSession {
     fn drop(&mut self) {
-        let mut state = self.hub.transit.state();
-        let Some(count) = state.roundabouts.get_mut(&self.gateway) else { return };
+        let mut inner = self.state.transit.inner();
+        let Some(count) = inner.relayed.get_mut(&self.gateway) else { return };
         *count -= 1;
         if *count == 0 {
-            state.roundabouts.remove(&self.gateway);
+            inner.relayed.remove(&self.gateway);
         }
     }
 }
 
 /// Starts what keeps the plan and the forwarder's tables.
-pub(super) fn start(hub: &Hub) {
-    hub.tasks.spawn_critical("transit", keep(hub.clone()));
+pub(super) fn start(state: &GatewayState) {
+    state.tasks.spawn_critical("transit", run(state.clone()));
 }
 
-async fn keep(hub: Hub) {
-    let stop = hub.tasks.token();
-    let mut catalog = hub.registry.watch();
-    let mut tick = tokio::time::interval(LOOK_EVERY);
+async fn run(state: GatewayState) {
+    let stop = state.tasks.token();
+    let mut catalog = state.registry.watch();
+    let mut tick = tokio::time::interval(POLL_INTERVAL);
     loop {
-        let due = hub.transit.state().replan.due();
+        let due = state.transit.inner().replan.due();
         tokio::select! {
             _ = tick.tick() => {}
-            () = hub.transit.work.notified() => {}
+            () = state.transit.work.notified() => {}
             () = until(due) => {}
             // a registry that is gone takes everything with it
             Ok(()) = catalog.changed() => {}
             () = stop.cancelled() => return,
         }
-        turn(&hub, Instant::now());
+        update_plan(&state, Instant::now());
     }
 }
 
@@ -236,40 +246,41 @@ async fn until(due: Option<Instant>) {
     }
 }
 
-fn turn(hub: &Hub, now: Instant) {
-    let catalog = hub.catalog();
-    let answers = hub.forwarder.answers();
-    hub.transit.observe(now, &answers);
-    let beside = hub.transit.beside(now);
-    if hub.forwarder.beside() != beside {
-        hub.forwarder.update(|inputs| inputs.beside = Arc::new(beside));
+fn update_plan(gateway_state: &GatewayState, now: Instant) {
+    let catalog = gateway_state.catalog();
+    let responsive = gateway_state.forwarder.reachability();
+    gateway_state.transit.observe(now, &responsive);
+    let via_siblings = gateway_state.transit.reach_via_siblings(now);
+    if gateway_state.forwarder.sibling_reachability() != via_siblings {
+        gateway_state.forwarder.update(|inputs| inputs.via_siblings = Arc::new(via_siblings));
     }
     // a pause is about what is shared over the link: it has no say in what others send through it
     let on: BTreeSet<ClusterId> =
         catalog.links().filter(|link| link.transit).map(|link| link.peer.id).collect();
-    let up = answers.iter().filter(|(_, answers)| **answers).map(|((cluster, _), _)| *cluster).collect();
-    let mut state = hub.transit.state();
-    let known = (on, up);
-    if state.known != known {
-        state.replan.ask(now, News::Less);
+    let up =
+        responsive.iter().filter(|(_, responsive)| **responsive).map(|((cluster, _), _)| *cluster).collect();
+    let mut inner = gateway_state.transit.inner();
+    let current = (on, up);
+    if inner.planned_for != current {
+        inner.replan.schedule(now, RoutesChange::Withdrawn);
     }
-    if !state.replan.take(now) {
+    if !inner.replan.take(now) {
         return;
     }
-    let plan = state.routing.plan(&known.0, &known.1);
-    state.known = known;
-    drop(state);
-    let before = hub.transit.plan.borrow().clone();
+    let plan = inner.routing.plan(&current.0, &current.1);
+    inner.planned_for = current;
+    drop(inner);
+    let before = gateway_state.transit.plan.borrow().clone();
     if *before == plan {
         return;
     }
-    report(&catalog, &before, &plan);
+    log_changes(&catalog, &before, &plan);
     let routes = Arc::new(tables(&plan));
-    hub.forwarder.update(|inputs| inputs.transit = routes);
-    hub.transit.plan.send_replace(Arc::new(plan));
+    gateway_state.forwarder.update(|inputs| inputs.transit = routes);
+    gateway_state.transit.plan.send_replace(Arc::new(plan));
 }
 
-fn tables(plan: &Plan) -> TransitRoutes {
+fn tables(plan: &TransitPlan) -> TransitRoutes {
     let next = plan.routes.iter().filter_map(|(&to, route)| {
         let nodes = route.nodes.iter().copied().collect();
         route.next().map(|next| (to, (next, nodes)))
@@ -279,24 +290,24 @@ fn tables(plan: &Plan) -> TransitRoutes {
 }
 
 /// Says which ways through other clusters are new, or gone: in one line, however many there are.
-fn report(catalog: &Catalog, before: &Plan, now: &Plan) {
+fn log_changes(catalog: &Catalog, before: &TransitPlan, now: &TransitPlan) {
     let (new, gone) = changes(before, now);
     if new.is_empty() && gone.is_empty() {
         return;
     }
     let reached = now.routes.values().filter(|route| route.path.len() > 1).count();
-    let way = |&to: &ClusterId| {
+    let describe = |&to: &ClusterId| {
         let path = now.routes.get(&to).map(|route| &route.path[..]).unwrap_or_default();
         let via = path.split_last().map_or(&[][..], |(_, via)| via);
         format!("{} via {}", name(catalog, to), names(catalog, via).join(", "))
     };
-    let (new, gone) = (brief(&new, way), brief(&gone, |&to| name(catalog, to)));
+    let (new, gone) = (summarize(&new, describe), summarize(&gone, |&to| name(catalog, to)));
     tracing::info!(reached, new, gone, "other clusters are reached through others than before");
 }
 
 /// The clusters that are reached through others by a way that is new, and those that are no longer.
-fn changes(before: &Plan, now: &Plan) -> (Vec<ClusterId>, Vec<ClusterId>) {
-    let through = |plan: &Plan, to: &ClusterId| {
+fn changes(before: &TransitPlan, now: &TransitPlan) -> (Vec<ClusterId>, Vec<ClusterId>) {
+    let through = |plan: &TransitPlan, to: &ClusterId| {
         plan.routes.get(to).map(|route| route.path.clone()).filter(|path| path.len() > 1)
     };
     let is_new = |to: &&ClusterId| through(now, to).is_some_and(|path| through(before, to) != Some(path));
@@ -306,12 +317,12 @@ fn changes(before: &Plan, now: &Plan) -> (Vec<ClusterId>, Vec<ClusterId>) {
 }
 
 /// The first few, and how many more there are.
-fn brief(clusters: &[ClusterId], text: impl Fn(&ClusterId) -> String) -> String {
-    let mut said = clusters.iter().take(MAX_NAMED).map(text).collect::<Vec<_>>().join("; ");
-    if let Some(more) = clusters.len().checked_sub(MAX_NAMED).filter(|more| *more > 0) {
-        said.push_str(&format!("; and {more} more"));
+fn summarize(clusters: &[ClusterId], text: impl Fn(&ClusterId) -> String) -> String {
+    let mut summary = clusters.iter().take(MAX_LOGGED_CLUSTERS).map(text).collect::<Vec<_>>().join("; ");
+    if let Some(more) = clusters.len().checked_sub(MAX_LOGGED_CLUSTERS).filter(|more| *more > 0) {
+        summary.push_str(&format!("; and {more} more"));
     }
-    said
+    summary
 }
 
 /// The clusters as operators know them: by name where they are linked, else by id.
@@ -324,26 +335,26 @@ fn name(catalog: &Catalog, cluster: ClusterId) -> String {
 }
 
 /// The linked clusters that this gateway reaches, directly or through others.
-pub(crate) fn reaches(hub: &Hub) -> Reaches {
-    let linked = hub.catalog().links().map(|link| link.peer.id).collect::<Vec<_>>();
+pub(crate) fn reachable_clusters(state: &GatewayState) -> Reaches {
+    let linked = state.catalog().links().map(|link| link.peer.id).collect::<Vec<_>>();
     let is_reached = |cluster: &ClusterId| {
-        hub.forwarder.reaches(*cluster) == Some(true) || hub.transit.way(*cluster).is_some()
+        state.forwarder.reaches(*cluster) == Some(true) || state.transit.path_to(*cluster).is_some()
     };
     Reaches { clusters: linked.into_iter().filter(is_reached).take(MAX_REACHED).collect() }
 }
 
 /// Gateway `node` of this cluster says that it reaches these.
-pub(crate) fn hear_reaches(hub: &Hub, node: NodeId, told: Reaches) {
-    let reached = told.clusters.into_iter().collect();
-    hub.transit.state().beside.insert(node, (reached, Instant::now()));
+pub(crate) fn handle_sibling_reach(state: &GatewayState, node: NodeId, message: Reaches) {
+    let reached = message.clusters.into_iter().collect();
+    state.transit.inner().sibling_reach.insert(node, (reached, Instant::now()));
 }
 
 /// Through which clusters packets to `cluster` go; empty while it answers directly, or there is no way.
-pub(crate) fn via(hub: &Hub, cluster: ClusterId) -> Vec<String> {
-    if hub.forwarder.reaches(cluster) == Some(true) {
+pub(crate) fn via(state: &GatewayState, cluster: ClusterId) -> Vec<String> {
+    if state.forwarder.reaches(cluster) == Some(true) {
         return Vec::new();
     }
-    hub.transit.way(cluster).map(|through| names(&hub.catalog(), &through)).unwrap_or_default()
+    state.transit.path_to(cluster).map(|through| names(&state.catalog(), &through)).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -3,30 +3,30 @@
 //! Its key is on disk before it first asks: who lost the answer, by a crash perhaps, asks again with the same key, which is the
 //! same node and the same use of the token.
 
-mod search;
+mod retry;
 
-use super::files::encode_roots;
-use super::{Files, NodeError, NodeFile};
+use super::data_dir::encode_roots;
+use super::{GatewayDataDir, NodeError, NodeFile};
 use crate::config::GatewayConfig;
 use causeway_identity::{BundleStore, KeyPair, SealKey, ServerRule, Svid, TrustBundle, client_config};
 use causeway_model::{GatewayFacts, GatewayRole, NodeId, SpiffeId};
 use causeway_transport::{
     BootstrapEndpoint, Connection, FrameReader, FrameWriter, close_reason_text, exporter,
 };
+use causeway_wire::join_token::{EXPORTER_LABEL, JoinScope, JoinToken, join_proof};
 use causeway_wire::peer::{GatewayJoined, JoinGateway, PeerMessage};
-use causeway_wire::token::{EXPORTER_LABEL, JoinFor, JoinToken, join_proof};
 use causeway_wire::{CloseCode, alpn};
-use search::{Failure, search};
+use retry::{JoinAttemptError, retry_gateways};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// How long a handshake with a gateway of the token may take.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long it then has to answer: joining is a write to the registry, which may elect a leader meanwhile.
-const ANSWER: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) struct Joined {
+pub(super) struct JoinedNode {
     pub(super) file: NodeFile,
     pub(super) svid: Svid,
     pub(super) seal: Option<SealKey>,
@@ -37,23 +37,25 @@ pub(super) async fn join(
     config: &GatewayConfig,
     token: &JoinToken,
     facts: impl Fn(NodeId) -> GatewayFacts,
-    files: &Files,
-) -> Result<Joined, NodeError> {
+    files: &GatewayDataDir,
+) -> Result<JoinedNode, NodeError> {
     let failed = |cause: String| NodeError::Join { cluster: token.core.cluster.to_string(), cause };
     check_token(config, token).map_err(failed)?;
     let key = files.join_key()?;
     let attempt = async |addr| {
-        let connection = match timeout(CONNECT, connect(config, token, addr)).await {
-            Ok(connected) => connected.map_err(Failure::Unreachable)?,
-            Err(_) => return Err(Failure::Unreachable(format!("no handshake within {CONNECT:?}"))),
+        let connection = match timeout(CONNECT_TIMEOUT, connect(config, token, addr)).await {
+            Ok(connected) => connected.map_err(JoinAttemptError::Unreachable)?,
+            Err(_) => {
+                return Err(JoinAttemptError::Unreachable(format!("no handshake within {CONNECT_TIMEOUT:?}")));
+            }
         };
-        match timeout(ANSWER, ask(config, token, &connection, &key, &facts)).await {
-            Ok(answer) => answer,
-            Err(_) => Err(Failure::NotNow(format!("no answer within {ANSWER:?}"))),
+        match timeout(REPLY_TIMEOUT, request_join(config, token, &connection, &key, &facts)).await {
+            Ok(reply) => reply,
+            Err(_) => Err(JoinAttemptError::Transient(format!("no answer within {REPLY_TIMEOUT:?}"))),
         }
     };
-    let joined = search(&token.core.gateways, attempt).await.map_err(failed)?;
-    keep(config, joined, key, files)
+    let joined = retry_gateways(&token.core.gateways, attempt).await.map_err(failed)?;
+    persist(config, joined, key, files)
 }
 
 fn check_token(config: &GatewayConfig, token: &JoinToken) -> Result<(), String> {
@@ -75,11 +77,11 @@ fn check_token(config: &GatewayConfig, token: &JoinToken) -> Result<(), String> 
         ));
     }
     match token.join {
-        JoinFor::Gateway(role) if role == config.role => Ok(()),
-        JoinFor::Gateway(role) => {
+        JoinScope::Gateway(role) if role == config.role => Ok(()),
+        JoinScope::Gateway(role) => {
             Err(format!("token {} is for role {role}, and --role says {}", core.id_text(), config.role))
         }
-        JoinFor::Workload(_) => Err(format!(
+        JoinScope::Workload(_) => Err(format!(
             "token {} is for a workload: make one with `causeway token create --role {}`",
             core.id_text(),
             config.role
@@ -105,22 +107,23 @@ async fn connect(config: &GatewayConfig, token: &JoinToken, addr: SocketAddr) ->
     connecting.await.map_err(|error| close_reason_text(&error))
 }
 
-async fn ask(
+async fn request_join(
     config: &GatewayConfig,
     token: &JoinToken,
     connection: &Connection,
     key: &KeyPair,
     facts: &impl Fn(NodeId) -> GatewayFacts,
-) -> Result<GatewayJoined, Failure> {
+) -> Result<GatewayJoined, JoinAttemptError> {
     // whatever is lost from here on may have been done
-    let lost = |what: &str, error: &dyn std::fmt::Display| Failure::NotNow(format!("{what}: {error}"));
-    let bound =
+    let lost =
+        |what: &str, error: &dyn std::fmt::Display| JoinAttemptError::Transient(format!("{what}: {error}"));
+    let binding =
         exporter(connection, EXPORTER_LABEL, b"").map_err(|error| lost("binding to the session", &error))?;
     let csr = key.csr().map_err(|error| lost("making a certificate request", &error))?;
     let own = facts(NodeId::ANY);
     let request = JoinGateway {
         token: token.core.id,
-        proof: join_proof(&token.core.verifier(), &bound, &csr),
+        proof: join_proof(&token.core.verifier(), &binding, &csr),
         csr,
         role: config.role,
         locality: own.locality,
@@ -128,19 +131,19 @@ async fn ask(
         link_addrs: own.link_addrs,
     };
     let (send, receive) =
-        connection.open_bi().await.map_err(|error| Failure::NotNow(close_reason_text(&error)))?;
+        connection.open_bi().await.map_err(|error| JoinAttemptError::Transient(close_reason_text(&error)))?;
     let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(receive));
     writer.send(&PeerMessage::from(request)).await.map_err(|error| lost("asking", &error))?;
-    let answer = reader.next::<PeerMessage>().await.map_err(|error| lost("the answer", &error))?;
+    let reply = reader.next::<PeerMessage>().await.map_err(|error| lost("the answer", &error))?;
     causeway_transport::close(connection, CloseCode::Done, "joined");
-    match answer {
-        Some(PeerMessage::Joined(joined)) => check_answer(token, joined).map_err(Failure::Refused),
-        Some(PeerMessage::Refused(refusal)) => Err(Failure::refused(&refusal)),
-        _ => Err(Failure::Unreachable("it did not answer as a gateway does".into())),
+    match reply {
+        Some(PeerMessage::Joined(joined)) => check_reply(token, joined).map_err(JoinAttemptError::Refused),
+        Some(PeerMessage::Refused(refusal)) => Err(JoinAttemptError::from_refusal(&refusal)),
+        _ => Err(JoinAttemptError::Unreachable("it did not answer as a gateway does".into())),
     }
 }
 
-fn check_answer(token: &JoinToken, joined: GatewayJoined) -> Result<GatewayJoined, String> {
+fn check_reply(token: &JoinToken, joined: GatewayJoined) -> Result<GatewayJoined, String> {
     let same =
         joined.cluster.trust_domain == token.core.trust_domain && joined.cluster.id == token.core.cluster_id;
     let bundle = TrustBundle::new(joined.bundle.trust_domain.clone(), joined.bundle.roots.clone());
@@ -163,12 +166,12 @@ fn check_identity(issued: &SpiffeId, expected: &SpiffeId) -> Result<(), String> 
     ))
 }
 
-fn keep(
+fn persist(
     config: &GatewayConfig,
     joined: GatewayJoined,
     key: KeyPair,
-    files: &Files,
-) -> Result<Joined, NodeError> {
+    files: &GatewayDataDir,
+) -> Result<JoinedNode, NodeError> {
     let cluster = joined.cluster.name.to_string();
     let svid = Svid::new(joined.chain, key).map_err(NodeError::identity("the SVID that was issued"))?;
     let roots = encode_roots(&joined.bundle.roots);
@@ -191,8 +194,8 @@ fn keep(
     };
     files.save_identity(&svid)?;
     files.save_node(&file)?;
-    files.forget_join_key();
-    Ok(Joined { file, svid, seal })
+    files.remove_join_key();
+    Ok(JoinedNode { file, svid, seal })
 }
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
 //! A cluster that lost the majority of its voters, started again from what one of its gateways has on its disk.
 
-use super::{RestoreError, Restored, fill};
-use crate::node::Files;
+use super::{RestoreError, Restored, write_data_dir};
+use crate::node::GatewayDataDir;
 use causeway_model::GatewayRole;
 use causeway_runtime::DiskError;
 use std::path::{Path, PathBuf};
 
 /// The folder in the data directory in which the new gateway is made.
-const NEW: &str = "recovered";
+const STAGING_DIR: &str = "recovered";
 /// What is replaced in a data directory. `node.json` first: without it no gateway starts from what is half done.
 const REPLACED: [&str; 3] = ["node.json", "identity.pem", "registry"];
 
@@ -28,30 +28,31 @@ pub struct Recovered {
 pub fn recover(data_dir: &Path, seal_key_file: Option<&Path>) -> Result<Recovered, RestoreError> {
     let no_gateway = || RestoreError::NoGateway { path: data_dir.to_owned() };
     // a directory that does not exist would be made
-    let files = if data_dir.is_dir() { Files::open(data_dir)? } else { return Err(no_gateway()) };
+    let files = if data_dir.is_dir() { GatewayDataDir::open(data_dir)? } else { return Err(no_gateway()) };
     let node = files.load_node()?.filter(|file| file.role == GatewayRole::Gateway).ok_or_else(no_gateway)?;
     let backup = causeway_store::salvage(&files.registry_dir())?;
-    let new = data_dir.join(NEW);
-    if new.exists() {
+    let staging = data_dir.join(STAGING_DIR);
+    if staging.exists() {
         // of an attempt that was interrupted
-        std::fs::remove_dir_all(&new).map_err(|error| disk("remove", &new, error))?;
+        std::fs::remove_dir_all(&staging).map_err(|error| disk_error("remove", &staging, error))?;
     }
     let seal = seal_key_file.map_or_else(|| data_dir.join("seal.key"), Path::to_owned);
-    let restored = fill(&Files::open(&new)?, backup, &seal)?;
+    let restored = write_data_dir(&GatewayDataDir::open(&staging)?, backup, &seal)?;
     let kept = data_dir.join(format!("replaced-{}", node.node));
-    std::fs::create_dir(&kept).map_err(|error| disk("create folder", &kept, error))?;
-    let moved =
-        |from: PathBuf, to: PathBuf| std::fs::rename(&from, to).map_err(|error| disk("move", &from, error));
+    std::fs::create_dir(&kept).map_err(|error| disk_error("create folder", &kept, error))?;
+    let moved = |from: PathBuf, to: PathBuf| {
+        std::fs::rename(&from, to).map_err(|error| disk_error("move", &from, error))
+    };
     for name in REPLACED {
         moved(data_dir.join(name), kept.join(name))?;
     }
     for name in REPLACED.iter().rev() {
-        moved(new.join(name), data_dir.join(name))?;
+        moved(staging.join(name), data_dir.join(name))?;
     }
-    std::fs::remove_dir_all(&new).map_err(|error| disk("remove", &new, error))?;
+    std::fs::remove_dir_all(&staging).map_err(|error| disk_error("remove", &staging, error))?;
     Ok(Recovered { restored, kept })
 }
 
-fn disk(action: &'static str, path: &Path, error: std::io::Error) -> RestoreError {
+fn disk_error(action: &'static str, path: &Path, error: std::io::Error) -> RestoreError {
     crate::node::NodeError::from(DiskError::new(action, path, error)).into()
 }

@@ -1,7 +1,7 @@
 //! The admin API of the gateway beside this controller, by the context that the gateway writes.
 
 use bytes::Bytes;
-use causeway_gateway::admin::api::Problem;
+use causeway_gateway::admin::api::ApiProblem;
 use causeway_gateway::context::ContextFile;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use http::{HeaderValue, Method, Request, StatusCode};
@@ -17,17 +17,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// How long an answer may take: changes of the registry may wait for a new leader.
-const ANSWER: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Why the gateway did not do what it was asked.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum AdminError {
+pub(crate) enum GatewayAdminError {
     /// There is no context yet, or it is not one.
     #[error("the gateway of this pod has not started yet: {0}")]
     Context(String),
     /// The context cannot be used.
     #[error("the context in {path} cannot be used: {cause}")]
-    Unusable {
+    InvalidContext {
         /// The file.
         path: PathBuf,
         /// What is wrong with it.
@@ -48,10 +48,10 @@ pub(crate) enum AdminError {
     },
     /// It says something else than expected.
     #[error("the answer of the gateway cannot be read: {0}")]
-    Answer(#[from] serde_json::Error),
+    InvalidResponse(#[from] serde_json::Error),
 }
 
-impl AdminError {
+impl GatewayAdminError {
     /// The stable word of a refusal.
     pub(crate) fn reason(&self) -> &str {
         match self {
@@ -63,18 +63,18 @@ impl AdminError {
 
 /// The admin API. Clones share their connections.
 #[derive(Clone)]
-pub(crate) struct AdminApi {
+pub(crate) struct GatewayAdminApi {
     context: PathBuf,
     client: Arc<Mutex<Option<Client>>>,
 }
 
-impl AdminApi {
+impl GatewayAdminApi {
     /// By the context file at `context`, which may not be there yet.
     pub(crate) fn new(context: PathBuf) -> Self {
         Self { context, client: Arc::default() }
     }
 
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, AdminError> {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, GatewayAdminError> {
         Ok(serde_json::from_slice(&self.send(Method::GET, path, Vec::new()).await?)?)
     }
 
@@ -84,28 +84,33 @@ impl AdminApi {
         method: Method,
         path: &str,
         body: &impl Serialize,
-    ) -> Result<T, AdminError> {
+    ) -> Result<T, GatewayAdminError> {
         Ok(serde_json::from_slice(&self.send(method, path, serde_json::to_vec(body)?).await?)?)
     }
 
     /// The body of the answer to a request.
-    pub(crate) async fn send(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Bytes, AdminError> {
+    pub(crate) async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+    ) -> Result<Bytes, GatewayAdminError> {
         let (status, answer) = match self.exchange(&method, path, &body).await? {
             // the gateway has replaced the credential and written another context since
             (StatusCode::UNAUTHORIZED, _) => {
-                self.forget();
+                self.reset_client();
                 self.exchange(&method, path, &body).await?
             }
-            answered => answered,
+            exchanged => exchanged,
         };
         if status.is_success() {
             return Ok(answer);
         }
-        let problem: Problem = serde_json::from_slice(&answer).unwrap_or_else(|_| Problem {
+        let problem: ApiProblem = serde_json::from_slice(&answer).unwrap_or_else(|_| ApiProblem {
             reason: "http-error".to_owned(),
             message: format!("{method} {path} was answered with status {status}"),
         });
-        Err(AdminError::Refused { reason: problem.reason, message: problem.message, body: answer })
+        Err(GatewayAdminError::Refused { reason: problem.reason, message: problem.message, body: answer })
     }
 
     async fn exchange(
@@ -113,25 +118,27 @@ impl AdminApi {
         method: &Method,
         path: &str,
         body: &[u8],
-    ) -> Result<(StatusCode, Bytes), AdminError> {
+    ) -> Result<(StatusCode, Bytes), GatewayAdminError> {
         let request = Request::builder()
             .method(method)
             .uri(path)
             .header(HOST, "localhost")
             .header(CONTENT_TYPE, "application/json")
             .body(Body::from(body.to_vec()))
-            .map_err(|error| AdminError::Unreachable(error.to_string()))?;
-        let answered = async {
+            .map_err(|error| GatewayAdminError::Unreachable(error.to_string()))?;
+        let exchanged = async {
             let response = self.client()?.send(request).await.map_err(|error| self.unreachable(&error))?;
             let status = response.status();
             let body = response.into_body().collect().await.map_err(|error| self.unreachable(&error))?;
             Ok((status, body.to_bytes()))
         };
-        let late = |_| AdminError::Unreachable(format!("no answer to {method} {path} within {ANSWER:?}"));
-        tokio::time::timeout(ANSWER, answered).await.map_err(late)?
+        let timed_out = |_| {
+            GatewayAdminError::Unreachable(format!("no answer to {method} {path} within {REQUEST_TIMEOUT:?}"))
+        };
+        tokio::time::timeout(REQUEST_TIMEOUT, exchanged).await.map_err(timed_out)?
     }
 
-    fn client(&self) -> Result<Client, AdminError> {
+    fn client(&self) -> Result<Client, GatewayAdminError> {
         let mut client = self.client.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(client) = &*client {
             return Ok(client.clone());
@@ -142,26 +149,26 @@ impl AdminApi {
     }
 
     /// A gateway that has started again may have another context.
-    fn unreachable(&self, error: &dyn std::error::Error) -> AdminError {
-        self.forget();
+    fn unreachable(&self, error: &dyn std::error::Error) -> GatewayAdminError {
+        self.reset_client();
         let mut text = error.to_string();
         let mut source = error.source();
         while let Some(cause) = source {
             text = format!("{text}: {cause}");
             source = cause.source();
         }
-        AdminError::Unreachable(text)
+        GatewayAdminError::Unreachable(text)
     }
 
-    fn forget(&self) {
+    fn reset_client(&self) {
         *self.client.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 }
 
 /// A client for the gateway of a context. Nothing is sent yet.
-fn connect(path: &Path) -> Result<Client, AdminError> {
-    let context = ContextFile::read(path).map_err(|error| AdminError::Context(error.to_string()))?;
-    let unusable = |cause: String| AdminError::Unusable { path: path.to_owned(), cause };
+fn connect(path: &Path) -> Result<Client, GatewayAdminError> {
+    let context = ContextFile::read(path).map_err(|error| GatewayAdminError::Context(error.to_string()))?;
+    let unusable = |cause: String| GatewayAdminError::InvalidContext { path: path.to_owned(), cause };
     let uri = context.admin.parse().map_err(|error: http::uri::InvalidUri| unusable(error.to_string()))?;
     let roots: Result<Vec<Vec<u8>>, _> = CertificateDer::pem_slice_iter(context.ca.as_bytes())
         .map(|root| root.map(|root| root.to_vec()))

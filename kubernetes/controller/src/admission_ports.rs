@@ -2,7 +2,7 @@
 //! refuses plain traffic.
 
 use anyhow::Result;
-use causeway_inject::Service as SelectingService;
+use causeway_inject::ServiceManifest as SelectingService;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ServiceReference, ValidatingWebhookConfiguration,
 };
@@ -13,19 +13,19 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// Those of `pod`, which is about to be created in `namespace`.
-pub(crate) async fn of(client: &Client, pod: &Value, namespace: &str) -> Result<Vec<u16>> {
+pub(crate) async fn webhook_ports(client: &Client, pod: &Value, namespace: &str) -> Result<Vec<u16>> {
     let all = ListParams::default();
     let mutating = Api::<MutatingWebhookConfiguration>::all(client.clone()).list(&all).await?;
     let validating = Api::<ValidatingWebhookConfiguration>::all(client.clone()).list(&all).await?;
     let mutating = mutating.items.into_iter().flat_map(|configuration| configuration.webhooks).flatten();
     let validating = validating.items.into_iter().flat_map(|configuration| configuration.webhooks).flatten();
-    let called = mutating
+    let references = mutating
         .map(|webhook| webhook.client_config)
         .chain(validating.map(|webhook| webhook.client_config))
         .filter_map(|client| client.service);
     let services = Api::<Service>::namespaced(client.clone(), namespace);
     let mut ports = BTreeSet::new();
-    for name in names(called, namespace) {
+    for name in service_names(references, namespace) {
         let Some(service) = services.get_opt(&name).await? else { continue };
         let mut manifest = serde_json::to_value(service)?;
         // an answer of the API server may leave these out
@@ -37,6 +37,6 @@ pub(crate) async fn of(client: &Client, pod: &Value, namespace: &str) -> Result<
     Ok(ports.into_iter().collect())
 }
 
-fn names(called: impl Iterator<Item = ServiceReference>, namespace: &str) -> BTreeSet<String> {
-    called.filter(|service| service.namespace == namespace).map(|service| service.name).collect()
+fn service_names(references: impl Iterator<Item = ServiceReference>, namespace: &str) -> BTreeSet<String> {
+    references.filter(|service| service.namespace == namespace).map(|service| service.name).collect()
 }

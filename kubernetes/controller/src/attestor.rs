@@ -1,27 +1,27 @@
 //! The attestor by which the pods of this Kubernetes cluster join the mesh: its issuer, and the
 //! keys with which the API server signs now.
 
-use crate::admin::AdminApi;
-use crate::leader::{Leader, Reconcile};
+use crate::admin::GatewayAdminApi;
+use crate::leader::{LeaderContext, Reconcile};
 use anyhow::{Context, Result};
-use causeway_gateway::admin::api::{API_VERSION, Applied};
+use causeway_gateway::admin::api::{API_VERSION, ApplyResponse};
 use http::{Method, Request};
 use kube::Client;
 use serde_json::{Value, json};
 
 /// What the attestor is called in the registry, and that of the proxies.
-pub(crate) const NAME: &str = "kubernetes";
-pub(crate) const PROXIES: &str = "kubernetes-proxy";
+pub(crate) const POD_ATTESTOR: &str = "kubernetes";
+pub(crate) const PROXY_ATTESTOR: &str = "kubernetes-proxy";
 
-pub(crate) struct Reconciler {
+pub(crate) struct AttestorReconciler {
     client: Client,
-    admin: AdminApi,
+    admin: GatewayAdminApi,
     audience: &'static str,
     applied: Option<Value>,
 }
 
-impl Reconciler {
-    pub(crate) fn new(leader: &Leader) -> Self {
+impl AttestorReconciler {
+    pub(crate) fn new(leader: &LeaderContext) -> Self {
         Self {
             client: leader.client.clone(),
             admin: leader.admin.clone(),
@@ -30,27 +30,27 @@ impl Reconciler {
         }
     }
 
-    async fn published(&self, path: &str) -> Result<Value> {
+    async fn fetch_json(&self, path: &str) -> Result<Value> {
         let request = Request::get(path).body(Vec::new())?;
         self.client.request(request).await.with_context(|| format!("asking the API server for {path}"))
     }
 }
 
-impl Reconcile for Reconciler {
+impl Reconcile for AttestorReconciler {
     async fn reconcile(&mut self) -> Result<()> {
-        let discovery = self.published("/.well-known/openid-configuration").await?;
+        let discovery = self.fetch_json("/.well-known/openid-configuration").await?;
         let issuer = discovery["issuer"].as_str().context("the API server does not name its issuer")?;
-        let keys = self.published("/openid/v1/jwks").await?;
+        let keys = self.fetch_json("/openid/v1/jwks").await?;
         let document = json!({
             "apiVersion": API_VERSION,
             "kind": "Attestor",
-            "metadata": { "name": NAME },
+            "metadata": { "name": POD_ATTESTOR },
             "spec": { "kubernetes": { "issuer": issuer, "audience": self.audience, "jwks": keys } },
         });
         if self.applied.as_ref() == Some(&document) {
             return Ok(());
         }
-        let _: Applied =
+        let _: ApplyResponse =
             self.admin.call(Method::POST, "/v1/apply", &json!({ "documents": [document] })).await?;
         tracing::info!(issuer, "updated the service-account signing keys in the attestor");
         self.applied = Some(document);

@@ -1,70 +1,71 @@
 //! Credentials for operators, in Secrets: whoever may read one of these in the Kubernetes cluster
 //! may do in the mesh cluster what its role allows (`causeway --kube-context`).
 
-use crate::admin::AdminApi;
-use crate::leader::{Leader, Reconcile};
-use crate::secrets::Secrets;
+use crate::admin::GatewayAdminApi;
+use crate::leader::{LeaderContext, Reconcile};
+use crate::secrets::SecretStore;
 use anyhow::Result;
-use causeway_gateway::admin::api::{Ca, CreateCredential, CreatedCredential, Credential};
+use causeway_gateway::admin::api::{CaInfo, CreateCredentialRequest, CreatedCredential, CredentialInfo};
 use causeway_gateway::context::ContextFile;
 use http::Method;
 
 /// The roles, each with a Secret `PREFIX-ROLE`.
 const ROLES: [&str; 3] = ["viewer", "operator", "admin"];
 /// The key with the context file.
-const CONTEXT: &str = "context";
+const CONTEXT_KEY: &str = "context";
 /// How long a credential is good, and how long before its end it is replaced, in seconds.
 const TTL: u64 = 365 * 24 * 3600;
-const RENEW: u64 = 30 * 24 * 3600;
+const RENEW_BEFORE: u64 = 30 * 24 * 3600;
 /// Where a forwarded port of the pod leads.
-const ADMIN: &str = "https://127.0.0.1:7444";
+const ADMIN_URL: &str = "https://127.0.0.1:7444";
 
-pub(crate) struct Reconciler {
-    admin: AdminApi,
-    secrets: Secrets,
+pub(crate) struct CredentialReconciler {
+    admin: GatewayAdminApi,
+    secrets: SecretStore,
 }
 
-impl Reconciler {
-    pub(crate) fn new(leader: &Leader) -> Self {
-        Self { admin: leader.admin.clone(), secrets: Secrets::new(&leader.client, &leader.place) }
+impl CredentialReconciler {
+    pub(crate) fn new(leader: &LeaderContext) -> Self {
+        Self { admin: leader.admin.clone(), secrets: SecretStore::new(&leader.client, &leader.install) }
     }
 
-    async fn renew(&self, role: &str, name: &str, known: Option<&Credential>, ca: &str) -> Result<()> {
+    async fn renew(&self, role: &str, name: &str, known: Option<&CredentialInfo>, ca: &str) -> Result<()> {
         if known.is_some() {
             self.admin.send(Method::DELETE, &format!("/v1/credentials/{name}"), Vec::new()).await?;
         }
         let request =
-            CreateCredential { name: name.to_owned(), role: role.to_owned(), ttl_seconds: Some(TTL) };
+            CreateCredentialRequest { name: name.to_owned(), role: role.to_owned(), ttl_seconds: Some(TTL) };
         let created: CreatedCredential = self.admin.call(Method::POST, "/v1/credentials", &request).await?;
         let context = ContextFile {
-            admin: ADMIN.to_owned(),
+            admin: ADMIN_URL.to_owned(),
             credential: created.credential,
             ca: ca.to_owned(),
             also: Vec::new(),
         };
-        let data = [(CONTEXT.to_owned(), context.text()?.into_bytes())].into();
+        let data = [(CONTEXT_KEY.to_owned(), context.to_toml()?.into_bytes())].into();
         self.secrets.put(role, self.secrets.get(role).await?, data).await?;
         Ok(())
     }
 }
 
-impl Reconcile for Reconciler {
+impl Reconcile for CredentialReconciler {
     async fn reconcile(&mut self) -> Result<()> {
-        let ca: Ca = self.admin.get("/v1/ca").await?;
+        let ca: CaInfo = self.admin.get("/v1/ca").await?;
         let ca: String = ca.roots.into_iter().map(|root| root.pem).collect();
-        let credentials: Vec<Credential> = self.admin.get("/v1/credentials").await?;
-        let soon = causeway_runtime::clock::unix_now() + RENEW;
+        let credentials: Vec<CredentialInfo> = self.admin.get("/v1/credentials").await?;
+        let soon = causeway_runtime::clock::unix_now() + RENEW_BEFORE;
         for role in ROLES {
             let name = format!("kubernetes-{role}");
             let known = credentials.iter().find(|known| known.name == name && known.state == "valid");
             let stored = self.secrets.get(role).await?;
-            let stored = stored.as_ref().and_then(|stored| std::str::from_utf8(stored.get(CONTEXT)?).ok());
-            let stored = stored.and_then(|text| ContextFile::parse(CONTEXT.as_ref(), text).ok());
+            let stored =
+                stored.as_ref().and_then(|stored| std::str::from_utf8(stored.get(CONTEXT_KEY)?).ok());
+            let stored = stored.and_then(|text| ContextFile::parse(CONTEXT_KEY.as_ref(), text).ok());
             // the credential names its record
             let is_stored = known.is_some_and(|known| {
-                let is_it =
+                let matches_id =
                     |id: &String| stored.as_ref().is_some_and(|stored| stored.credential.contains(id));
-                known.id.as_ref().is_some_and(is_it) && known.expires_at.is_none_or(|end| end > soon)
+                known.id.as_ref().is_some_and(matches_id) && known.expires_at.is_none_or(|end| end > soon)
             });
             if !is_stored || stored.is_none_or(|stored| stored.ca != ca) {
                 self.renew(role, &name, known, &ca).await?;

@@ -3,7 +3,7 @@
 //! `deploy/helm/causeway/definitions.yaml` has them. After a change of a schema, write it again:
 //! `UPDATE_GOLDEN=1 cargo test -p causeway-controller definitions`.
 
-use crate::resources::Source;
+use crate::resources::SourceKind;
 use causeway_gateway::admin::api::{KindInfo, kinds};
 use serde_json::{Map, Value, json};
 
@@ -90,7 +90,7 @@ fn type_of(fields: &Map<String, Value>) -> Option<&str> {
 }
 
 fn definition(info: &KindInfo) -> Value {
-    let source = Source::of(&info.name).unwrap();
+    let source = SourceKind::of(&info.name).unwrap();
     let mut spec = structural(&info.schema["properties"]["spec"]);
     match info.name.as_str() {
         "AccessPolicy" => {
@@ -170,9 +170,9 @@ fn definitions_are_as_documents_are() {
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, &made).unwrap();
     }
-    let stands = std::fs::read_to_string(path).unwrap();
+    let committed = std::fs::read_to_string(path).unwrap();
     assert!(
-        stands == made,
+        committed == made,
         "definitions.yaml is not as the schemas are: run UPDATE_GOLDEN=1 cargo test -p causeway-controller definitions"
     );
 }

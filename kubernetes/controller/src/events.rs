@@ -1,6 +1,6 @@
 //! Events of Kubernetes, for what people see with `kubectl describe` and `kubectl get events`.
 
-use crate::place::MANAGER;
+use crate::install_scope::FIELD_MANAGER;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::jiff::Timestamp;
@@ -10,16 +10,16 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 
 /// How many events wait to be sent; more are lost, which the log says.
-const WAITING: usize = 64;
+const QUEUE_CAPACITY: usize = 64;
 
 /// Where events go.
 #[derive(Clone, Debug)]
-pub(crate) struct Events(mpsc::Sender<Event>);
+pub(crate) struct EventRecorder(mpsc::Sender<Event>);
 
-impl Events {
+impl EventRecorder {
     /// Sends them by `client`, one after the other, in a task that the caller runs.
     pub(crate) fn new(client: Client) -> (Self, impl Future<Output = ()>) {
-        let (sender, mut waiting) = mpsc::channel::<Event>(WAITING);
+        let (sender, mut waiting) = mpsc::channel::<Event>(QUEUE_CAPACITY);
         let sending = async move {
             while let Some(event) = waiting.recv().await {
                 let namespace = event.metadata.namespace.clone().unwrap_or_default();
@@ -53,7 +53,7 @@ impl Events {
             reason: Some(reason.to_owned()),
             message: Some(message.to_owned()),
             type_: Some("Warning".to_owned()),
-            source: Some(EventSource { component: Some(MANAGER.to_owned()), host: None }),
+            source: Some(EventSource { component: Some(FIELD_MANAGER.to_owned()), host: None }),
             first_timestamp: Some(now.clone()),
             last_timestamp: Some(now),
             count: Some(1),
@@ -69,7 +69,7 @@ impl Events {
 }
 
 /// A pod in `namespace` that does not exist yet: most often it has no name, and its owner is named.
-pub(crate) fn new_pod(pod: &Value, namespace: &str) -> ObjectReference {
+pub(crate) fn new_pod_reference(pod: &Value, namespace: &str) -> ObjectReference {
     let text = |path: &str| pod.pointer(path).and_then(Value::as_str).map(str::to_owned);
     let owner = |field: &str| text(&format!("/metadata/ownerReferences/0/{field}"));
     let namespace = Some(namespace.to_owned());

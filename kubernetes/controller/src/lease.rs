@@ -1,6 +1,6 @@
 //! Which controller changes what all share: the one that holds a Lease.
 
-use crate::place::Place;
+use crate::install_scope::InstallScope;
 use k8s_openapi::api::coordination::v1::{Lease as Object, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use k8s_openapi::jiff::Timestamp;
@@ -10,25 +10,25 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// After this time without a renewal another controller takes over.
-const DURATION: Duration = Duration::from_secs(15);
+const LEASE_DURATION: Duration = Duration::from_secs(15);
 /// How often the holder renews it, and the others look.
-const RENEW: Duration = Duration::from_secs(3);
+const RENEW_INTERVAL: Duration = Duration::from_secs(3);
 /// When the holder gives up because it could not renew: before another one takes over.
-const LOST: Duration = Duration::from_secs(10);
+const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The Lease `PREFIX-controller`.
-pub(crate) struct Lease {
+pub(crate) struct LeaderLease {
     client: Client,
-    place: Place,
+    install: InstallScope,
     api: Api<Object>,
     /// The holder's last renewal as this controller saw it, and when: clocks of other machines do
     /// not matter.
     seen: Option<(LeaseSpec, Instant)>,
 }
 
-impl Lease {
-    pub(crate) fn new(client: &Client, place: &Place) -> Self {
-        Self { client: client.clone(), place: place.clone(), api: place.api(client), seen: None }
+impl LeaderLease {
+    pub(crate) fn new(client: &Client, install: &InstallScope) -> Self {
+        Self { client: client.clone(), install: install.clone(), api: install.api(client), seen: None }
     }
 
     /// Waits until this controller holds it.
@@ -39,16 +39,16 @@ impl Lease {
                 Ok(false) => {}
                 Err(error) => tracing::debug!(%error, "the Lease cannot be had now"),
             }
-            sleep(RENEW).await;
+            sleep(RENEW_INTERVAL).await;
         }
     }
 
     /// Renews it, and ends when that fails for too long.
     pub(crate) async fn hold(&mut self) {
         let mut renewed = Instant::now();
-        while renewed.elapsed() < LOST {
-            sleep(RENEW).await;
-            match timeout(RENEW, self.try_hold()).await {
+        while renewed.elapsed() < RENEW_DEADLINE {
+            sleep(RENEW_INTERVAL).await;
+            match timeout(RENEW_INTERVAL, self.try_hold()).await {
                 Ok(Ok(true)) => renewed = Instant::now(),
                 Ok(Ok(false)) => return,
                 Ok(Err(error)) => tracing::debug!(%error, "the Lease cannot be renewed now"),
@@ -59,10 +59,10 @@ impl Lease {
 
     /// Gives it up, so that another controller need not wait.
     pub(crate) async fn release(&self) {
-        let name = self.place.named("controller");
+        let name = self.install.object_name("controller");
         let Ok(Some(mut lease)) = self.api.get_opt(&name).await else { return };
         let spec = lease.spec.get_or_insert_default();
-        if spec.holder_identity.as_ref() == Some(&self.place.pod) {
+        if spec.holder_identity.as_ref() == Some(&self.install.pod) {
             spec.holder_identity = None;
             // if it fails, the others wait a little longer
             let _ = self.api.replace(&name, &PostParams::default(), &lease).await;
@@ -71,16 +71,16 @@ impl Lease {
 
     /// Takes or renews it if that can be done; whether this controller holds it.
     async fn try_hold(&mut self) -> kube::Result<bool> {
-        let name = self.place.named("controller");
+        let name = self.install.object_name("controller");
         let stored = match self.api.get_opt(&name).await? {
             None => {
-                let metadata = self.place.owned(&self.client, name).await?;
+                let metadata = self.install.owned_metadata(&self.client, name).await?;
                 let lease = Object { metadata, spec: Some(self.spec(None)) };
                 self.api.create(&PostParams::default(), &lease).await
             }
             Some(lease) => {
                 let spec = lease.spec.clone().unwrap_or_default();
-                if !self.may_take(&spec) {
+                if !self.can_acquire(&spec) {
                     return Ok(false);
                 }
                 let lease = Object { spec: Some(self.spec(Some(&spec))), ..lease };
@@ -95,14 +95,14 @@ impl Lease {
         }
     }
 
-    fn may_take(&mut self, spec: &LeaseSpec) -> bool {
+    fn can_acquire(&mut self, spec: &LeaseSpec) -> bool {
         match &spec.holder_identity {
             None => return true,
-            Some(holder) if *holder == self.place.pod || holder.is_empty() => return true,
+            Some(holder) if *holder == self.install.pod || holder.is_empty() => return true,
             Some(_) => {}
         }
         match &self.seen {
-            Some((seen, at)) if seen == spec => at.elapsed() > DURATION,
+            Some((seen, at)) if seen == spec => at.elapsed() > LEASE_DURATION,
             _ => {
                 self.seen = Some((spec.clone(), Instant::now()));
                 false
@@ -112,11 +112,11 @@ impl Lease {
 
     fn spec(&self, before: Option<&LeaseSpec>) -> LeaseSpec {
         let now = MicroTime(Timestamp::now());
-        let same = before.filter(|before| before.holder_identity.as_ref() == Some(&self.place.pod));
+        let same = before.filter(|before| before.holder_identity.as_ref() == Some(&self.install.pod));
         let transitions = before.and_then(|before| before.lease_transitions).unwrap_or_default();
         LeaseSpec {
-            holder_identity: Some(self.place.pod.clone()),
-            lease_duration_seconds: i32::try_from(DURATION.as_secs()).ok(),
+            holder_identity: Some(self.install.pod.clone()),
+            lease_duration_seconds: i32::try_from(LEASE_DURATION.as_secs()).ok(),
             acquire_time: same.and_then(|same| same.acquire_time.clone()).or_else(|| Some(now.clone())),
             renew_time: Some(now),
             lease_transitions: Some(if same.is_some() { transitions } else { transitions + 1 }),

@@ -20,68 +20,68 @@
 
 mod admin;
 mod admission_ports;
-mod agent;
-mod assign;
+mod assignments;
 mod attestor;
-mod certificate;
 mod clusterset;
 mod credentials;
 #[cfg(test)]
 mod definitions;
 mod domain;
 mod events;
-mod external;
+mod external_addresses;
+mod gateway_join;
+mod gateway_removal;
+mod gateway_startup;
 mod imports;
-mod joins;
+mod injection_webhook;
+mod install_scope;
 mod leader;
 mod lease;
-mod members;
-mod missed;
+mod missed_injection;
+mod node_agent;
 mod pin;
-mod place;
 mod pods;
-mod prepare;
-mod proxies;
+mod proxy_admission;
 mod quorum;
+mod registry_backup;
 mod resources;
 mod secrets;
 mod server;
-mod state;
-mod validate;
-mod webhook;
+mod validating_webhook;
+mod webhook_certificate;
 
 pub use domain::cluster_domain;
-pub use external::{Exposure, NodeAddress};
-pub use prepare::Prepare;
+pub use external_addresses::{GatewayExposure, NodeAddressType};
+pub use gateway_startup::PrepareConfig;
 pub use resources::GrantPolicy;
 
-use admin::AdminApi;
+use admin::GatewayAdminApi;
 use anyhow::{Context, Result};
 use causeway_runtime::{
     LogFormat, Metrics, Readiness, Tasks, TelemetryServer, all_addresses, bind_tcp, control_runtime,
     init_logs, serve_https, shutdown_signal,
 };
-use certificate::CertificateManager;
-use events::Events;
-use external::ExternalAddresses;
+use events::EventRecorder;
+use external_addresses::ExternalAddresses;
+use install_scope::InstallScope;
 use k8s_openapi::api::core::v1::Service;
 use kube::Client;
-use leader::Leader;
-use place::Place;
+use leader::LeaderContext;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::watch;
+use webhook_certificate::CertificateManager;
 
 /// The port of the webhook, and that of metrics and readiness.
-const WEBHOOK: u16 = 7450;
-const TELEMETRY: u16 = 7447;
+const WEBHOOK_PORT: u16 = 7450;
+const TELEMETRY_PORT: u16 = 7447;
 /// The port of DNS for `clusterset.local`.
-const DNS: u16 = 7453;
+const DNS_PORT: u16 = 7453;
 /// How long the tasks have to end.
-const STOP: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long until it is tried again to reach the API server at the start.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// What both commands need.
 pub struct Installation {
@@ -94,11 +94,11 @@ pub struct Installation {
     /// Its node.
     pub node: String,
     /// How gateways are reached from outside.
-    pub exposure: Exposure,
-    /// The overlay's port on nodes, for [`Exposure::HostPort`].
+    pub exposure: GatewayExposure,
+    /// The overlay's port on nodes, for [`GatewayExposure::HostPort`].
     pub host_port: u16,
     /// Which addresses of nodes other clusters are told; nothing leaves it to what nodes have.
-    pub node_address: Option<NodeAddress>,
+    pub node_address: Option<NodeAddressType>,
     /// What is logged.
     pub log: Option<String>,
     /// How.
@@ -112,7 +112,7 @@ pub struct ControllerConfig {
     /// The addresses of this pod.
     pub ips: Vec<IpAddr>,
     /// What sidecars get.
-    pub sidecar: causeway_inject::Settings,
+    pub sidecar: causeway_inject::InjectionSettings,
     /// Whether gateways keep their data when their pods are replaced.
     pub persistent: bool,
     /// Whether nodes have an agent, which installs capture rules where pods may not.
@@ -122,16 +122,19 @@ pub struct ControllerConfig {
 }
 
 impl Installation {
-    async fn outside(&self) -> Result<ExternalAddresses> {
-        let place =
-            Place { namespace: self.namespace.clone(), prefix: self.prefix.clone(), pod: self.pod.clone() };
+    async fn external_addresses(&self) -> Result<ExternalAddresses> {
+        let install = InstallScope {
+            namespace: self.namespace.clone(),
+            prefix: self.prefix.clone(),
+            pod: self.pod.clone(),
+        };
         let client = Client::try_default().await.context("the API server of Kubernetes")?;
         let (exposure, host_port) = (self.exposure, self.host_port);
         let (node, node_address) = (self.node.clone(), self.node_address);
-        Ok(ExternalAddresses { client, place, exposure, node, host_port, node_address })
+        Ok(ExternalAddresses { client, install, exposure, node, host_port, node_address })
     }
 
-    fn begin(&self) -> Result<tokio::runtime::Runtime> {
+    fn init_runtime(&self) -> Result<tokio::runtime::Runtime> {
         // the client of the API server calls errors what is tried again; who cares is told by
         // whoever asked
         let filter = format!("{},kube_client=off", self.log.as_deref().unwrap_or("info"));
@@ -144,10 +147,10 @@ impl Installation {
 ///
 /// # Errors
 /// The API server refuses what is needed, or the disk does.
-pub fn prepare(installation: &Installation, prepare: &Prepare) -> Result<()> {
-    installation.begin()?.block_on(async {
-        let outside = installation.outside().await?;
-        prepare::run(prepare, &outside).await
+pub fn prepare(installation: &Installation, prepare: &PrepareConfig) -> Result<()> {
+    installation.init_runtime()?.block_on(async {
+        let external = installation.external_addresses().await?;
+        gateway_startup::run(prepare, &external).await
     })
 }
 
@@ -161,7 +164,7 @@ pub fn agent(ip: IpAddr, log: Option<&str>, log_format: LogFormat) -> Result<()>
     control_runtime(1).context("starting the runtime")?.block_on(async {
         let tasks = Tasks::new();
         tokio::select! {
-            served = agent::serve(ip, &tasks) => served,
+            served = node_agent::serve(ip, &tasks) => served,
             name = signal => {
                 tracing::info!(signal = name, "stopping");
                 Ok(())
@@ -176,18 +179,19 @@ pub fn agent(ip: IpAddr, log: Option<&str>, log_format: LogFormat) -> Result<()>
 /// An address cannot be had, or a task failed.
 pub fn run(installation: &Installation, config: ControllerConfig) -> Result<()> {
     let signal = shutdown_signal()?;
-    installation.begin()?.block_on(async {
+    installation.init_runtime()?.block_on(async {
         let (tasks, readiness) = (Tasks::new(), Readiness::new());
-        let telemetry = TelemetryServer::bind(all_addresses(TELEMETRY), Metrics::new(), readiness.clone())?;
+        let telemetry =
+            TelemetryServer::bind(all_addresses(TELEMETRY_PORT), Metrics::new(), readiness.clone())?;
         tasks.spawn_critical("telemetry", telemetry.serve(tasks.token()));
-        let outside = installation.outside().await?;
-        tasks.spawn_critical("controller", start(outside, config, tasks.clone(), readiness));
+        let external = installation.external_addresses().await?;
+        tasks.spawn_critical("controller", start(external, config, tasks.clone(), readiness));
         tokio::select! {
             name = signal => tracing::info!(signal = name, "stopping"),
             () = tasks.cancelled() => {}
         }
         let failure = tasks.failure();
-        let ended = tasks.shutdown(STOP).await;
+        let ended = tasks.shutdown(SHUTDOWN_TIMEOUT).await;
         match failure {
             Some(failure) => anyhow::bail!("{failure}"),
             None => ended.map_err(|alive| anyhow::anyhow!("tasks did not end: {}", alive.join(", "))),
@@ -196,54 +200,57 @@ pub fn run(installation: &Installation, config: ControllerConfig) -> Result<()> 
 }
 
 /// An address of a Service of each family that the Kubernetes cluster has.
-async fn service_ips(client: &Client, place: &Place) -> Result<Vec<IpAddr>> {
-    let service = place.api::<Service>(client).get(&place.named("controller")).await?;
+async fn service_ips(client: &Client, install: &InstallScope) -> Result<Vec<IpAddr>> {
+    let service = install.api::<Service>(client).get(&install.object_name("controller")).await?;
     let ips = service.spec.and_then(|spec| spec.cluster_ips).unwrap_or_default();
     Ok(ips.iter().filter_map(|ip| ip.parse().ok()).collect())
 }
 
 /// Starts everything once the API server answers, and ends when the process does.
 async fn start(
-    outside: ExternalAddresses,
+    external: ExternalAddresses,
     config: ControllerConfig,
     tasks: Tasks,
     readiness: Readiness,
 ) -> Result<()> {
-    let admin = AdminApi::new(config.context);
+    let admin = GatewayAdminApi::new(config.context);
     let (assigned, pinned) = (readiness.block("what pods serve"), readiness.block("the gateway's address"));
     let certified = readiness.block("the webhook's certificate");
     let settled = readiness.block("the registry's votes");
-    let (client, place) = (outside.client.clone(), outside.place.clone());
+    let (client, install) = (external.client.clone(), external.install.clone());
     let sidecar = config.sidecar.clone();
     let stop = tasks.token();
     let (manager, tls) = loop {
-        match CertificateManager::start(&client, &place).await {
+        match CertificateManager::start(&client, &install).await {
             Ok(started) => break started,
             Err(error) => tracing::warn!("cannot get a certificate for the webhook, retrying: {error:#}"),
         }
         tokio::select! {
-            () = tokio::time::sleep(AGAIN) => {}
+            () = tokio::time::sleep(RETRY_DELAY) => {}
             () = stop.cancelled() => return Ok(()),
         }
     };
     drop(certified);
-    let service_ips = service_ips(&client, &place).await.unwrap_or_else(|error| {
-        tracing::warn!("cannot read the addresses of the Service {}: {error:#}", place.named("controller"));
+    let service_ips = service_ips(&client, &install).await.unwrap_or_else(|error| {
+        tracing::warn!(
+            "cannot read the addresses of the Service {}: {error:#}",
+            install.object_name("controller")
+        );
         Vec::new()
     });
-    let (events, sending) = Events::new(client.clone());
+    let (events, sending) = EventRecorder::new(client.clone());
     let (pin, pins) = watch::channel(None);
-    let served = server::ServerState {
-        rate: joins::RateLimit::default(),
+    let served = server::WebhookState {
+        rate: gateway_join::JoinRateLimit::default(),
         client: client.clone(),
-        place: place.clone(),
+        install: install.clone(),
         admin: admin.clone(),
-        sidecar: causeway_inject::Settings { service_ips, ..config.sidecar },
+        sidecar: causeway_inject::InjectionSettings { service_ips, ..config.sidecar },
         agents: config.agents,
         events: events.clone(),
         pin: pins,
     };
-    let listener = bind_tcp("webhook (HTTPS)", "--pod-ips", all_addresses(WEBHOOK))?;
+    let listener = bind_tcp("webhook (HTTPS)", "--pod-ips", all_addresses(WEBHOOK_PORT))?;
     tasks.spawn_critical("webhook", serve_https(listener, tls, server::router(served), stop.clone()));
     let until_stopped = |task: std::pin::Pin<Box<dyn Future<Output = ()> + Send>>| {
         let stop = stop.clone();
@@ -256,20 +263,20 @@ async fn start(
     };
     tasks.spawn("events", until_stopped(Box::pin(sending)));
     tasks.spawn("certificate", until_stopped(Box::pin(manager.run())));
-    tasks.spawn("pin", until_stopped(Box::pin(server::follow_pin(admin.clone(), pin, pinned))));
+    tasks.spawn("pin", until_stopped(Box::pin(server::watch_pin(admin.clone(), pin, pinned))));
     tasks.spawn("votes", until_stopped(Box::pin(quorum::wait(admin.clone(), settled))));
     let (declared, services) = watch::channel(None);
-    let (exports, exported) = watch::channel(assign::Exported::default());
-    let assignments = assign::run(client.clone(), admin.clone(), (declared, exports), assigned);
+    let (exports, exported) = watch::channel(assignments::ExportedSnapshot::default());
+    let assignments = assignments::run(client.clone(), admin.clone(), (declared, exports), assigned);
     tasks.spawn("assignments", until_stopped(Box::pin(assignments)));
     // an answer has to come from the address that was asked
-    let listen = config.ips.into_iter().map(|ip| SocketAddr::new(ip, DNS)).collect();
+    let listen = config.ips.into_iter().map(|ip| SocketAddr::new(ip, DNS_PORT)).collect();
     let zone = clusterset::serve(client.clone(), imports::resource(), listen, tasks.clone());
     tasks.spawn_critical("names of the cluster set (DNS)", zone);
-    tasks.spawn("addresses", until_stopped(Box::pin(outside.keep(admin.clone()))));
-    let leader = Leader {
+    tasks.spawn("addresses", until_stopped(Box::pin(external.advertise(admin.clone()))));
+    let leader = LeaderContext {
         client,
-        place,
+        install,
         admin,
         events,
         services,

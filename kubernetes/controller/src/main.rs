@@ -3,9 +3,10 @@
 #![forbid(unsafe_code)]
 
 use causeway_controller::{
-    ControllerConfig, Exposure, GrantPolicy, Installation, NodeAddress, Prepare, cluster_domain,
+    ControllerConfig, GatewayExposure, GrantPolicy, Installation, NodeAddressType, PrepareConfig,
+    cluster_domain,
 };
-use causeway_inject::Settings;
+use causeway_inject::InjectionSettings;
 use causeway_runtime::LogFormat;
 use clap::{Parser, Subcommand};
 use std::net::IpAddr;
@@ -16,7 +17,7 @@ use std::time::Duration;
 /// Runs beside a gateway on Kubernetes. The Helm chart starts it; people need not.
 #[derive(Parser)]
 #[command(name = "causeway-controller", version)]
-struct Cli {
+struct ControllerCli {
     #[command(subcommand)]
     command: Command,
 }
@@ -25,7 +26,7 @@ struct Cli {
 enum Command {
     /// Says what pods serve, adds sidecars to new ones, and keeps the registry as the Kubernetes
     /// cluster says
-    Run(Box<RunArgs>),
+    Run(Box<ControllerRunArgs>),
     /// Writes the configuration of this pod's gateway: whether it joins, resumes or makes the
     /// cluster
     Prepare(Box<PrepareArgs>),
@@ -53,7 +54,7 @@ struct AgentArgs {
 }
 
 #[derive(clap::Args)]
-struct CommonArgs {
+struct InstallationArgs {
     /// The namespace of the gateways
     #[arg(long, env = "POD_NAMESPACE")]
     namespace: String,
@@ -71,13 +72,13 @@ struct CommonArgs {
     prefix: String,
     /// How gateways are reached from outside of the Kubernetes cluster
     #[arg(long, value_enum, default_value = "node-port")]
-    exposure: Exposure,
+    exposure: GatewayExposure,
     /// The overlay's port on nodes, for --exposure host-port
     #[arg(long, default_value_t = 7443)]
     host_port: u16,
     /// Which addresses of the node other clusters are told [default: the external ones, or else the internal ones]
     #[arg(long, value_enum)]
-    node_address: Option<NodeAddress>,
+    node_address: Option<NodeAddressType>,
     /// What is logged
     #[arg(long)]
     log: Option<String>,
@@ -87,9 +88,9 @@ struct CommonArgs {
 }
 
 #[derive(clap::Args)]
-struct RunArgs {
+struct ControllerRunArgs {
     #[command(flatten)]
-    common: CommonArgs,
+    common: InstallationArgs,
     /// The context that the gateway writes
     #[arg(long)]
     context: PathBuf,
@@ -134,7 +135,7 @@ struct RunArgs {
 #[derive(clap::Args)]
 struct PrepareArgs {
     #[command(flatten)]
-    common: CommonArgs,
+    common: InstallationArgs,
     /// The gateway's data directory
     #[arg(long)]
     data_dir: PathBuf,
@@ -152,7 +153,7 @@ struct PrepareArgs {
     persistent: bool,
 }
 
-impl CommonArgs {
+impl InstallationArgs {
     fn installation(self) -> Installation {
         Installation {
             namespace: self.namespace,
@@ -169,7 +170,7 @@ impl CommonArgs {
 }
 
 fn main() -> ExitCode {
-    let done = match Cli::parse().command {
+    let done = match ControllerCli::parse().command {
         Command::Run(args) => run(*args),
         Command::Prepare(args) => prepare(*args),
         Command::Pause { seconds } => {
@@ -187,8 +188,8 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(args: RunArgs) -> anyhow::Result<()> {
-    let sidecar = Settings {
+fn run(args: ControllerRunArgs) -> anyhow::Result<()> {
+    let sidecar = InjectionSettings {
         image: args.sidecar_image,
         pull_policy: args.sidecar_pull_policy,
         pull_secrets: args.sidecar_pull_secret,
@@ -198,7 +199,7 @@ fn run(args: RunArgs) -> anyhow::Result<()> {
         memory_limit: args.sidecar_memory_limit,
         domain: args.cluster_domain.unwrap_or_else(cluster_domain),
         log: args.sidecar_log,
-        ..Settings::default()
+        ..InjectionSettings::default()
     };
     let config = ControllerConfig {
         context: args.context,
@@ -212,7 +213,7 @@ fn run(args: RunArgs) -> anyhow::Result<()> {
 }
 
 fn prepare(args: PrepareArgs) -> anyhow::Result<()> {
-    let prepare = Prepare {
+    let prepare = PrepareConfig {
         data_dir: args.data_dir,
         run_dir: args.run_dir,
         region: args.region.filter(|region| !region.is_empty()),

@@ -10,15 +10,17 @@ mod proxies;
 pub(crate) use declared::DeclaredService;
 pub(crate) use declared::DeclaredServices;
 
-use crate::clusterset::{Export, ExportedServices};
+use crate::clusterset::{ExportMetadata, ExportedServices};
 use crate::imports;
-use causeway_gateway::admin::api::{AssignedListener, AssignedPort, AssignedService, Assignments};
-use causeway_wire::ctl::{MAX_LISTENERS, MAX_SERVED};
+use causeway_gateway::admin::api::{
+    AssignmentsRequest, ListenerAssignment, PortAssignment, ServiceAssignment,
+};
+use causeway_wire::control::{MAX_LISTENERS, MAX_SERVED};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use objects::{Readiness, ServiceInfo, Slice};
-use proxies::Shares;
+use objects::{EndpointReadiness, KubeService, SliceInfo};
+use proxies::ProxyShares;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -52,16 +54,16 @@ const PROXY: &str = "proxy";
 
 /// What a pod is to do for the mesh.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Work {
-    services: Vec<AssignedService>,
-    listeners: Vec<AssignedListener>,
+struct PodAssignment {
+    services: Vec<ServiceAssignment>,
+    listeners: Vec<ListenerAssignment>,
 }
 
 /// What is known of the Kubernetes cluster.
 #[derive(Debug, Default)]
 pub(crate) struct PodServices {
-    services: HashMap<ObjectKey, ServiceInfo>,
-    slices: HashMap<ObjectKey, Slice>,
+    services: HashMap<ObjectKey, KubeService>,
+    slices: HashMap<ObjectKey, SliceInfo>,
     /// The EndpointSlices that name a pod, and those of a Service.
     by_pod: HashMap<PodUid, BTreeSet<ObjectKey>>,
     by_service: HashMap<ObjectKey, BTreeSet<ObjectKey>>,
@@ -76,14 +78,14 @@ pub(crate) struct PodServices {
     handed_over: BTreeSet<ObjectKey>,
     /// The Services that other clusters are to reach, with or without sidecars, and the kinds of the
     /// objects that say so.
-    exported: BTreeMap<ObjectKey, BTreeMap<&'static str, Export>>,
+    exported: BTreeMap<ObjectKey, BTreeMap<&'static str, ExportMetadata>>,
     /// What other clusters were last to be told of these, and whether that may be another now.
     exports: ExportedServices,
     exports_changed: bool,
     /// Where proxies take connections for services of other clusters, by the EndpointSlice that leads there.
-    imported: BTreeMap<ObjectKey, Vec<AssignedListener>>,
+    imported: BTreeMap<ObjectKey, Vec<ListenerAssignment>>,
     /// What each pod was last said to do.
-    told: HashMap<PodUid, Work>,
+    sent: HashMap<PodUid, PodAssignment>,
     /// The pods whose services may have changed since.
     changed: BTreeSet<PodUid>,
     /// The Services as the registry is to have them, and those of them that have to be looked at again.
@@ -94,7 +96,7 @@ pub(crate) struct PodServices {
 
 impl PodServices {
     /// Knows that these services, `SERVICE.NAMESPACE`, are in the mesh already.
-    pub(crate) fn already_meshed<'a>(&mut self, names: impl Iterator<Item = &'a str>) {
+    pub(crate) fn mark_meshed<'a>(&mut self, names: impl Iterator<Item = &'a str>) {
         let key = |name: &str| {
             let (service, namespace) = name.split_once('.')?;
             Some(ObjectKey { namespace: namespace.into(), name: service.into() })
@@ -104,9 +106,9 @@ impl PodServices {
 
     /// Takes a Service as it is now.
     pub(crate) fn set_service(&mut self, service: &Service) {
-        self.see(&service.metadata);
+        self.observe_revision(&service.metadata);
         let key = ObjectKey::of(&service.metadata);
-        let Some(service) = ServiceInfo::of(service) else { return self.remove_service(&key) };
+        let Some(service) = KubeService::of(service) else { return self.remove_service(&key) };
         if self.services.get(&key) != Some(&service) {
             self.services.insert(key.clone(), service);
             self.touch_service(&key);
@@ -121,7 +123,7 @@ impl PodServices {
 
     /// Takes an EndpointSlice as it is now.
     pub(crate) fn set_slice(&mut self, slice: &EndpointSlice) {
-        self.see(&slice.metadata);
+        self.observe_revision(&slice.metadata);
         let key = ObjectKey::of(&slice.metadata);
         // its endpoints are the proxies themselves
         if let Some(listeners) = imports::listeners(slice) {
@@ -131,7 +133,7 @@ impl PodServices {
             }
             return;
         }
-        let Some(slice) = Slice::of(slice) else { return self.remove_slice(&key) };
+        let Some(slice) = SliceInfo::of(slice) else { return self.remove_slice(&key) };
         if self.slices.get(&key) == Some(&slice) {
             return;
         }
@@ -179,7 +181,7 @@ impl PodServices {
 
     /// Knows that a pod has a sidecar.
     pub(crate) fn set_sidecar(&mut self, pod: &ObjectMeta) {
-        self.see(pod);
+        self.observe_revision(pod);
         let Some(uid) = pod.uid.as_deref().map(PodUid::from) else { return };
         let label = pod.labels.as_ref().and_then(|labels| labels.get(causeway_inject::SIDECAR));
         if label.is_some_and(|label| label == PROXY) && self.proxies.insert(uid.clone()) {
@@ -201,7 +203,7 @@ impl PodServices {
     }
 
     /// Other clusters are to reach this Service, as an object of this kind says.
-    pub(crate) fn set_exported(&mut self, key: ObjectKey, kind: &'static str, export: Export) {
+    pub(crate) fn set_exported(&mut self, key: ObjectKey, kind: &'static str, export: ExportMetadata) {
         let kinds = self.exported.entry(key).or_default();
         if kinds.insert(kind, export).is_none() && kinds.len() == 1 {
             self.touch_proxies();
@@ -225,7 +227,7 @@ impl PodServices {
     }
 
     /// Whether proxies go on with something that pods serve by now.
-    pub(crate) fn hands_over(&self) -> bool {
+    pub(crate) fn is_handing_over(&self) -> bool {
         !self.handed_over.is_empty()
     }
 
@@ -240,7 +242,7 @@ impl PodServices {
         self.stale.extend(self.exported.keys().cloned());
     }
 
-    fn slices_of(&self, service: &ObjectKey) -> impl Iterator<Item = &Slice> {
+    fn slices_of(&self, service: &ObjectKey) -> impl Iterator<Item = &SliceInfo> {
         self.by_service.get(service).into_iter().flatten().filter_map(|slice| self.slices.get(slice))
     }
 
@@ -257,25 +259,26 @@ impl PodServices {
     }
 
     /// All that pods serve.
-    pub(crate) fn all(&mut self) -> Assignments {
-        self.told.clear();
+    pub(crate) fn all_assignments(&mut self) -> AssignmentsRequest {
+        self.sent.clear();
         // what this controller finds has been so for a while
         self.handed_over.clear();
         self.changed = self.sidecars.iter().cloned().collect();
-        self.changes().unwrap_or(Assignments { revision: self.revision, ..Assignments::default() })
+        self.take_changes()
+            .unwrap_or(AssignmentsRequest { revision: self.revision, ..AssignmentsRequest::default() })
     }
 
     /// What has changed since it was last asked, if anything has.
-    pub(crate) fn changes(&mut self) -> Option<Assignments> {
-        let mut assignments = Assignments { revision: self.revision, ..Assignments::default() };
+    pub(crate) fn take_changes(&mut self) -> Option<AssignmentsRequest> {
+        let mut assignments = AssignmentsRequest { revision: self.revision, ..AssignmentsRequest::default() };
         let changed = std::mem::take(&mut self.changed);
         let has_proxies = changed.iter().any(|pod| self.proxies.contains(pod));
-        let shares = if has_proxies { self.shares() } else { Shares::default() };
+        let shares = if has_proxies { self.shares() } else { ProxyShares::default() };
         for pod in changed {
             let work = match () {
                 () if self.proxies.contains(&pod) => {
                     // the EndpointSlices of several clusters and families name the same ports
-                    let by_port: BTreeMap<u16, &AssignedListener> = self
+                    let by_port: BTreeMap<u16, &ListenerAssignment> = self
                         .imported
                         .values()
                         .flatten()
@@ -283,15 +286,20 @@ impl PodServices {
                         .collect();
                     let listeners = by_port.into_values().take(MAX_LISTENERS).cloned().collect();
                     let share = shares.get(&pod).into_iter().flatten();
-                    Work { services: share.filter_map(|key| self.served_by_proxy(key)).collect(), listeners }
+                    PodAssignment {
+                        services: share.filter_map(|key| self.served_by_proxy(key)).collect(),
+                        listeners,
+                    }
                 }
-                () if self.sidecars.contains(&pod) => Work { services: self.served(&pod), ..Work::default() },
-                () => Work::default(),
+                () if self.sidecars.contains(&pod) => {
+                    PodAssignment { services: self.served(&pod), ..PodAssignment::default() }
+                }
+                () => PodAssignment::default(),
             };
-            let known = if work == Work::default() {
-                self.told.remove(&pod)
+            let known = if work == PodAssignment::default() {
+                self.sent.remove(&pod)
             } else {
-                self.told.insert(pod.clone(), work.clone())
+                self.sent.insert(pod.clone(), work.clone())
             };
             if known.unwrap_or_default() == work {
                 continue;
@@ -310,7 +318,7 @@ impl PodServices {
     }
 
     /// All kinds of objects have one sequence of versions.
-    fn see(&mut self, metadata: &ObjectMeta) {
+    fn observe_revision(&mut self, metadata: &ObjectMeta) {
         let version = metadata.resource_version.as_deref().and_then(|version| version.parse().ok());
         self.revision = self.revision.max(version.unwrap_or_default());
     }
@@ -343,41 +351,42 @@ impl PodServices {
     /// the few that have one would get the load of all. It leaves the mesh with the last sidecar.
     fn is_meshed(&self, key: &ObjectKey) -> bool {
         let pods: Vec<_> = self.slices_of(key).flat_map(|slice| &slice.pods).collect();
-        let has_others = self.slices_of(key).any(|slice| slice.others.contains(&Readiness::Ready));
+        let has_others = self.slices_of(key).any(|slice| slice.others.contains(&EndpointReadiness::Ready));
         let mut with = pods.iter().filter(|(pod, _)| self.sidecars.contains(pod)).peekable();
         if with.peek().is_none() {
             // those of a Service that is scaled to nothing come back as they were
             return pods.is_empty() && !has_others && self.meshed.contains(key);
         }
-        let without = |(pod, readiness): &&(PodUid, Readiness)| {
-            *readiness == Readiness::Ready && !self.sidecars.contains(pod)
+        let without = |(pod, readiness): &&(PodUid, EndpointReadiness)| {
+            *readiness == EndpointReadiness::Ready && !self.sidecars.contains(pod)
         };
         self.meshed.contains(key) || !(has_others || pods.iter().copied().any(|pod| without(&pod)))
     }
 
-    fn served(&self, pod: &PodUid) -> Vec<AssignedService> {
-        let mut services: BTreeMap<&ObjectKey, (BTreeMap<String, u16>, Readiness)> = BTreeMap::new();
+    fn served(&self, pod: &PodUid) -> Vec<ServiceAssignment> {
+        let mut services: BTreeMap<&ObjectKey, (BTreeMap<String, u16>, EndpointReadiness)> = BTreeMap::new();
         let slices = self.by_pod.get(pod).into_iter().flatten().filter_map(|slice| self.slices.get(slice));
         for slice in slices.filter(|slice| self.meshed.contains(&slice.service)) {
             let Some(service) = self.services.get(&slice.service) else { continue };
             let found = slice.pods.iter().find(|(uid, _)| uid == pod);
-            let readiness = found.map_or(Readiness::NotReady, |(_, readiness)| *readiness);
+            let readiness = found.map_or(EndpointReadiness::NotReady, |(_, readiness)| *readiness);
             // one of IPv4 and one of IPv6 say the same
             let entry = services.entry(&slice.service).or_insert((BTreeMap::new(), readiness));
             entry.1 = entry.1.max(readiness);
             for port in &service.ports {
                 let target = slice.target(port);
-                entry.0.extend(target.map(|target| (service.written(port, target), target)));
+                entry.0.extend(target.map(|target| (service.mesh_port(port, target), target)));
             }
         }
-        let assigned = |(key, (ports, readiness)): (&ObjectKey, (BTreeMap<String, u16>, Readiness))| {
-            let port = |(port, target): (String, u16)| AssignedPort { port, target, host: None };
-            AssignedService {
-                service: key.service_name(),
-                ports: ports.into_iter().map(port).collect(),
-                health: readiness.health().to_owned(),
-            }
-        };
+        let assigned =
+            |(key, (ports, readiness)): (&ObjectKey, (BTreeMap<String, u16>, EndpointReadiness))| {
+                let port = |(port, target): (String, u16)| PortAssignment { port, target, host: None };
+                ServiceAssignment {
+                    service: key.service_name(),
+                    ports: ports.into_iter().map(port).collect(),
+                    health: readiness.health().to_owned(),
+                }
+            };
         services
             .into_iter()
             .map(assigned)

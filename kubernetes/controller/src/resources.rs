@@ -11,7 +11,7 @@ mod apply;
 mod conditions;
 mod gateway_api;
 mod grants;
-mod record;
+mod ownership;
 mod references;
 mod routes;
 mod services;
@@ -20,20 +20,20 @@ mod translate;
 
 pub(crate) use apply::rejected;
 pub use grants::GrantPolicy;
-pub(crate) use sources::{EXPORT, SERVICE_EXPORT, Source};
+pub(crate) use sources::{EXPORT, SERVICE_EXPORT, SourceKind};
 pub(crate) use translate::{document, document_id, spec};
 
-use crate::admin::{AdminApi, AdminError};
-use crate::assign::Declared;
-use crate::events::Events;
-use crate::imports::Conflicts;
-use crate::leader::Leader;
-use crate::place::Place;
+use crate::admin::{GatewayAdminApi, GatewayAdminError};
+use crate::assignments::DeclaredSnapshot;
+use crate::events::EventRecorder;
+use crate::imports::ExportConflicts;
+use crate::install_scope::InstallScope;
+use crate::leader::LeaderContext;
 use crate::pods::ObjectKey;
-use crate::proxies::ProxyAdmission;
+use crate::proxy_admission::ProxyAdmission;
 use anyhow::Result;
-use causeway_gateway::admin::api::Link;
-use conditions::{Outcome, status};
+use causeway_gateway::admin::api::LinkInfo;
+use conditions::{ObjectOutcome, status};
 use futures_util::StreamExt;
 use futures_util::stream::select_all;
 use grants::ReferenceGrants;
@@ -45,64 +45,64 @@ use kube::core::DynamicObject;
 use kube::runtime::watcher::{Config, Event};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, Resource, ResourceExt};
-use record::{Origins, Record};
+use ownership::{DocumentOrigins, OwnershipRecord};
 use references::ResolvedRoute;
 use serde_json::{Map, Value, json};
-use sources::{Form, SERVICE, SOURCES};
+use sources::{SERVICE, SOURCES, SourceForm};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use translate::{DocumentId, Rejection};
+use translate::{DocumentId, ObjectRejection};
 
 /// How long changes are gathered.
-const GATHER: Duration = Duration::from_millis(50);
+const DEBOUNCE: Duration = Duration::from_millis(50);
 /// How often it is looked whether something has to be tried again.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long until what was not possible is tried again: it doubles up to the second.
-const AGAIN: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
 /// How long until an object is applied again, in case somebody else has changed what it asked for. Objects are divided into parts with
 /// different times, because a change has to wait for those that are being applied.
-const REPEAT: Duration = Duration::from_secs(60);
-const PARTS: u32 = 12;
+const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
+const RESYNC_SHARDS: u32 = 12;
 /// How long it may take to list all exports.
-const PATIENCE: Duration = Duration::from_secs(15);
+const LIST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The key of a Secret with an invitation, unless a Link names another.
-const INVITATION: &str = "invitation";
+const INVITATION_KEY: &str = "invitation";
 
 /// An object by the place of its kind in [`SOURCES`], and by its name.
-type ObjectId = (usize, ObjectKey);
+type KubeObjectId = (usize, ObjectKey);
 
 /// An object with what has become of it.
-struct Stored {
+struct TrackedObject {
     object: DynamicObject,
     /// For a route, once the objects that it refers to are listed.
     route: Option<ResolvedRoute>,
     /// When it is applied next, and how often that was done without success.
     due: Instant,
-    tries: u32,
+    attempts: u32,
 }
 
-impl Stored {
+impl TrackedObject {
     fn new(object: DynamicObject) -> Self {
-        Self { object, route: None, due: Instant::now(), tries: 0 }
+        Self { object, route: None, due: Instant::now(), attempts: 0 }
     }
 
-    fn tried(&mut self, is_settled: bool) {
+    fn reschedule(&mut self, is_settled: bool) {
         if is_settled {
-            let later = REPEAT / PARTS * self.part();
-            (self.due, self.tries) = (Instant::now() + REPEAT + later, 0);
+            let later = RESYNC_INTERVAL / RESYNC_SHARDS * self.shard();
+            (self.due, self.attempts) = (Instant::now() + RESYNC_INTERVAL + later, 0);
         } else {
-            let pause = AGAIN.0 * 2_u32.saturating_pow(self.tries);
-            self.due = Instant::now() + pause.min(AGAIN.1);
-            self.tries = (self.tries + 1).min(8);
+            let pause = RETRY_BACKOFF.0 * 2_u32.saturating_pow(self.attempts);
+            self.due = Instant::now() + pause.min(RETRY_BACKOFF.1);
+            self.attempts = (self.attempts + 1).min(8);
         }
     }
 
     /// The object as it is translated; `None` for a route whose references are not resolved yet.
-    fn resolved(&self, source: &Source) -> Option<Cow<'_, DynamicObject>> {
+    fn resolved(&self, source: &SourceKind) -> Option<Cow<'_, DynamicObject>> {
         if !source.is_route() {
             return Some(Cow::Borrowed(&self.object));
         }
@@ -111,79 +111,79 @@ impl Stored {
     }
 
     /// In which part of all objects it is.
-    fn part(&self) -> u32 {
+    fn shard(&self) -> u32 {
         let mut hasher = DefaultHasher::new();
         (self.object.namespace(), self.object.name_any()).hash(&mut hasher);
-        u32::try_from(hasher.finish() % u64::from(PARTS)).unwrap_or_default()
+        u32::try_from(hasher.finish() % u64::from(RESYNC_SHARDS)).unwrap_or_default()
     }
 }
 
-struct Resources {
+struct ResourceReconciler {
     client: Client,
-    place: Place,
-    admin: AdminApi,
-    events: Events,
-    objects: BTreeMap<ObjectId, Stored>,
+    install: InstallScope,
+    admin: GatewayAdminApi,
+    events: EventRecorder,
+    objects: BTreeMap<KubeObjectId, TrackedObject>,
     /// What was there before a list was begun anew, and has not been in it yet.
-    missing: BTreeSet<ObjectId>,
+    missing: BTreeSet<KubeObjectId>,
     /// The kinds of which all objects are known.
     complete: BTreeSet<usize>,
     /// Whether objects have come, changed or gone.
     is_changed: bool,
     /// The services that objects export.
     exported: BTreeSet<String>,
-    record: Record,
+    record: OwnershipRecord,
     proxies: ProxyAdmission,
-    services: Declared,
+    services: DeclaredSnapshot,
     grants: ReferenceGrants,
-    conflicts: Conflicts,
-    began: Instant,
+    conflicts: ExportConflicts,
+    started: Instant,
 }
 
 /// Follows them until it is dropped.
-pub(crate) async fn run(leader: &Leader, mut conflicting: watch::Receiver<Conflicts>) {
-    let followed = SOURCES.iter().enumerate().filter(|(_, source)| source.form != Form::Service);
+pub(crate) async fn run(leader: &LeaderContext, mut conflicting: watch::Receiver<ExportConflicts>) {
+    let followed = SOURCES.iter().enumerate().filter(|(_, source)| source.form != SourceForm::Service);
     let watched = followed.map(|(index, source)| {
         let api = Api::<DynamicObject>::all_with(leader.client.clone(), &source.resource());
         let events = watcher(api, Config::default()).default_backoff();
         events.map(move |event| (index, event)).boxed()
     });
     let mut events = select_all(watched);
-    let mut resources = Resources::new(leader);
+    let mut resources = ResourceReconciler::new(leader);
     let mut grants = resources.grants.watch(leader.client.clone());
     let mut services = leader.services.clone();
     services.mark_changed();
-    let mut next = Instant::now() + LOOK;
+    let mut next = Instant::now() + CHECK_INTERVAL;
     let mut failed = false;
     loop {
         tokio::select! {
             Some((index, event)) = events.next() => match event {
                 Ok(event) => {
-                    resources.take(index, event);
+                    resources.handle_event(index, event);
                     if resources.is_changed {
-                        next = next.min(Instant::now() + GATHER);
+                        next = next.min(Instant::now() + DEBOUNCE);
                     }
                 }
                 // most often there is no such kind, because its definition is not installed
                 Err(error) => tracing::debug!(%error, kind = SOURCES[index].kind, "cannot watch objects"),
             },
             Ok(()) = services.changed() => {
-                resources.take_services(services.borrow_and_update().clone());
+                resources.set_services(services.borrow_and_update().clone());
                 if resources.is_changed {
-                    next = next.min(Instant::now() + GATHER);
+                    next = next.min(Instant::now() + DEBOUNCE);
                 }
             }
             Some(event) = grants.next() => {
                 resources.grants.update(event);
                 resources.is_changed = true;
-                next = next.min(Instant::now() + GATHER);
+                next = next.min(Instant::now() + DEBOUNCE);
             }
             Ok(()) = conflicting.changed() => {
-                resources.take_conflicts(conflicting.borrow_and_update().clone());
-                next = next.min(Instant::now() + GATHER);
+                resources.set_conflicts(conflicting.borrow_and_update().clone());
+                next = next.min(Instant::now() + DEBOUNCE);
             }
             () = sleep_until(next) => {
-                match resources.settle().await {
+                match resources.reconcile().await {
                     Ok(()) => {
                         if std::mem::take(&mut failed) {
                             tracing::info!("applying Kubernetes objects to the registry works again");
@@ -194,15 +194,15 @@ pub(crate) async fn run(leader: &Leader, mut conflicting: watch::Receiver<Confli
                     }
                     Err(_) => {}
                 }
-                next = Instant::now() + LOOK;
+                next = Instant::now() + CHECK_INTERVAL;
             }
         }
     }
 }
 
-impl Resources {
-    fn new(leader: &Leader) -> Self {
-        let (client, place, admin) = (leader.client.clone(), leader.place.clone(), leader.admin.clone());
+impl ResourceReconciler {
+    fn new(leader: &LeaderContext) -> Self {
+        let (client, install, admin) = (leader.client.clone(), leader.install.clone(), leader.admin.clone());
         Self {
             events: leader.events.clone(),
             objects: BTreeMap::new(),
@@ -210,19 +210,19 @@ impl Resources {
             complete: BTreeSet::new(),
             is_changed: false,
             exported: BTreeSet::new(),
-            record: Record::new(client.clone(), place.clone()),
+            record: OwnershipRecord::new(client.clone(), install.clone()),
             proxies: ProxyAdmission::new(leader),
             services: None,
             grants: ReferenceGrants::new(leader.reference_grants),
-            conflicts: Conflicts::default(),
-            began: Instant::now(),
+            conflicts: ExportConflicts::default(),
+            started: Instant::now(),
             client,
-            place,
+            install,
             admin,
         }
     }
 
-    fn take(&mut self, source: usize, event: Event<DynamicObject>) {
+    fn handle_event(&mut self, source: usize, event: Event<DynamicObject>) {
         let id = |object: &DynamicObject| (source, ObjectKey::of(&object.metadata));
         match event {
             Event::Init => {
@@ -236,14 +236,14 @@ impl Resources {
                     // only its status is new
                     Some(stored) if version(&stored.object) == version(&object) => stored.object = object,
                     _ => {
-                        self.objects.insert(id, Stored::new(object));
+                        self.objects.insert(id, TrackedObject::new(object));
                         self.is_changed = true;
                     }
                 }
             }
             Event::InitDone => {
-                let is_gone = |id: &ObjectId| id.0 == source;
-                let gone: Vec<ObjectId> = self.missing.iter().filter(|id| is_gone(id)).cloned().collect();
+                let is_gone = |id: &KubeObjectId| id.0 == source;
+                let gone: Vec<KubeObjectId> = self.missing.iter().filter(|id| is_gone(id)).cloned().collect();
                 for id in gone {
                     self.missing.remove(&id);
                     self.objects.remove(&id);
@@ -259,7 +259,7 @@ impl Resources {
     }
 
     /// Brings the registry to what the objects say, as far as that is not done yet.
-    async fn settle(&mut self) -> Result<()> {
+    async fn reconcile(&mut self) -> Result<()> {
         if self.is_changed {
             self.resolve_routes();
         }
@@ -273,19 +273,19 @@ impl Resources {
 
     /// Lets proxies serve what is exported, once that is known: until then they keep what the controller before has let them serve.
     async fn admit_proxies(&mut self) -> Result<()> {
-        let is_known = |source: &Source| {
-            let place = SOURCES.iter().position(|other| other.kind == source.kind);
-            place.is_some_and(|place| self.complete.contains(&place))
+        let is_known = |source: &SourceKind| {
+            let index = SOURCES.iter().position(|other| other.kind == source.kind);
+            index.is_some_and(|index| self.complete.contains(&index))
         };
         // without their definitions there is nothing to wait for
-        if (is_known(&EXPORT) && is_known(&SERVICE_EXPORT)) || self.began.elapsed() > PATIENCE {
+        if (is_known(&EXPORT) && is_known(&SERVICE_EXPORT)) || self.started.elapsed() > LIST_TIMEOUT {
             self.proxies.admit(&self.exported).await?;
         }
         Ok(())
     }
 
     async fn apply_objects(&mut self) -> Result<()> {
-        let mut claims: BTreeMap<DocumentId, ObjectId> = BTreeMap::new();
+        let mut claims: BTreeMap<DocumentId, KubeObjectId> = BTreeMap::new();
         let (mut documents, mut outcomes) = (Vec::new(), Vec::new());
         let now = Instant::now();
         for (id, stored) in &self.objects {
@@ -299,20 +299,23 @@ impl Resources {
             let spec = match spec(source, &object) {
                 // the status of a route without usable parents has to be updated, too
                 Ok(None) => {
-                    outcomes.extend(is_due.then(|| (id.clone(), Outcome::default())));
+                    outcomes.extend(is_due.then(|| (id.clone(), ObjectOutcome::default())));
                     continue;
                 }
                 Ok(Some(spec)) => Ok(spec),
                 Err(rejection) => Err(rejection),
             };
             let spec = match claims.get(&about) {
-                None => self.exportable(id).and(spec),
+                None => self.check_exportable(id).and(spec),
                 Some(first) => Err(conflict(&about, first)),
             };
             match spec {
                 Ok(spec) if is_due => documents.push((id.clone(), about.clone(), spec)),
                 Err(rejection) if is_due => {
-                    outcomes.push((id.clone(), Outcome { rejection: Some(rejection), ..Outcome::default() }));
+                    outcomes.push((
+                        id.clone(),
+                        ObjectOutcome { rejection: Some(rejection), ..ObjectOutcome::default() },
+                    ));
                 }
                 _ => {}
             }
@@ -326,14 +329,14 @@ impl Resources {
         // an object whose status cannot be written is not in the way of others
         let mut failed = None;
         for (id, mut outcome) in outcomes {
-            if let Some(Stored { route: Some(route), .. }) = self.objects.get(&id) {
+            if let Some(TrackedObject { route: Some(route), .. }) = self.objects.get(&id) {
                 outcome.unresolved = route.unresolved.clone();
             }
-            let told = self.tell(&id, &outcome).await;
+            let updated = self.update_status(&id, &outcome).await;
             if let Some(stored) = self.objects.get_mut(&id) {
-                stored.tried(matches!(told, Ok(true)) && outcome.is_settled());
+                stored.reschedule(matches!(updated, Ok(true)) && outcome.is_settled());
             }
-            failed = told.err().or(failed);
+            failed = updated.err().or(failed);
         }
         self.remove(gone).await?;
         failed.map_or(Ok(()), Err)
@@ -341,7 +344,7 @@ impl Resources {
 
     /// Records what objects ask for, before it is applied: what is not recorded is never taken back.
     /// What is recorded and not asked for any more is returned.
-    async fn claim(&mut self, claims: &BTreeMap<DocumentId, ObjectId>) -> Result<Vec<DocumentId>> {
+    async fn claim(&mut self, claims: &BTreeMap<DocumentId, KubeObjectId>) -> Result<Vec<DocumentId>> {
         let mut origins = self.record.read().await?;
         let is_gone = |(id, origin): &(&DocumentId, &String)| {
             let source = SOURCES.iter().position(|source| source.plural == origin.as_str());
@@ -357,8 +360,8 @@ impl Resources {
 
     async fn apply(
         &self,
-        mut documents: Vec<(ObjectId, DocumentId, Map<String, Value>)>,
-    ) -> Result<Vec<(ObjectId, Outcome)>> {
+        mut documents: Vec<(KubeObjectId, DocumentId, Map<String, Value>)>,
+    ) -> Result<Vec<(KubeObjectId, ObjectOutcome)>> {
         for (id, about, spec) in &mut documents {
             if about.kind == "Link"
                 && let Some(stored) = self.objects.get(id)
@@ -371,16 +374,17 @@ impl Resources {
         let mut outcomes = apply::apply(&self.admin, &texts).await?;
         for ((_, about, _), outcome) in documents.iter().zip(&mut outcomes) {
             if about.kind == "Link" && outcome.rejection.is_none() {
-                outcome.pending = match self.admin.get::<Link>(&format!("/v1/links/{}", about.name)).await {
+                outcome.pending = match self.admin.get::<LinkInfo>(&format!("/v1/links/{}", about.name)).await
+                {
                     Ok(link) => (link.state != "up").then(|| format!("the link is {}", link.state)),
-                    Err(AdminError::Refused { message, .. }) => Some(message),
+                    Err(GatewayAdminError::Refused { message, .. }) => Some(message),
                     Err(error) => return Err(error.into()),
                 };
             }
         }
         for ((id, ..), outcome) in documents.iter().zip(&mut outcomes) {
-            if SOURCES[id.0].form == Form::ServiceExport {
-                outcome.pending = self.obstacle(&id.1);
+            if SOURCES[id.0].form == SourceForm::ServiceExport {
+                outcome.pending = self.unavailable_reason(&id.1);
                 outcome.conflicts = self.conflicts.get(&id.1.service_name()).cloned().unwrap_or_default();
             }
         }
@@ -392,17 +396,17 @@ impl Resources {
         let text =
             |field: &str| link.data.pointer(&format!("/spec/invitation/{field}")).and_then(Value::as_str);
         let Some(name) = text("secretName") else { return Ok(None) };
-        let secret = self.place.api::<Secret>(&self.client).get_opt(name).await?;
-        let token = secret.and_then(|secret| secret.data?.remove(text("key").unwrap_or(INVITATION)));
+        let secret = self.install.api::<Secret>(&self.client).get_opt(name).await?;
+        let token = secret.and_then(|secret| secret.data?.remove(text("key").unwrap_or(INVITATION_KEY)));
         Ok(token.map(|token| String::from_utf8_lossy(&token.0).trim().to_owned()))
     }
 
     /// Writes what has become of an object into its status, and an event if it does not count. False if
     /// somebody else has changed the object since.
-    async fn tell(&self, id: &ObjectId, outcome: &Outcome) -> Result<bool> {
-        let Some(Stored { object, .. }) = self.objects.get(id) else { return Ok(true) };
+    async fn update_status(&self, id: &KubeObjectId, outcome: &ObjectOutcome) -> Result<bool> {
+        let Some(TrackedObject { object, .. }) = self.objects.get(id) else { return Ok(true) };
         let source = &SOURCES[id.0];
-        if source.form == Form::Service {
+        if source.form == SourceForm::Service {
             // its status is for others to write
             if let Some(rejection) = &outcome.rejection {
                 let service = id.1.service_name();
@@ -462,28 +466,28 @@ impl Resources {
                 Ok(_) => {
                     tracing::info!(kind, name, "deleted from the registry: its Kubernetes object is gone")
                 }
-                Err(AdminError::Refused { reason, .. }) if reason == "resource-unknown" => {}
+                Err(GatewayAdminError::Refused { reason, .. }) if reason == "resource-unknown" => {}
                 // it goes with its export
-                Err(AdminError::Refused { reason, .. }) if reason == "service-exported" => {
+                Err(GatewayAdminError::Refused { reason, .. }) if reason == "service-exported" => {
                     kept.insert(name.clone());
                 }
                 Err(error) => return Err(error.into()),
             }
         }
-        let mut left: Origins = self.record.read().await?;
+        let mut left: DocumentOrigins = self.record.read().await?;
         left.retain(|id, _| !gone.contains(id) || (id.kind == SERVICE.kind && kept.contains(&id.name)));
         self.record.write(left).await
     }
 }
 
 /// Why an object does not count beside `first`, which asks for the same document.
-fn conflict(about: &DocumentId, first: &ObjectId) -> Rejection {
+fn conflict(about: &DocumentId, first: &KubeObjectId) -> ObjectRejection {
     let (kind, ObjectKey { namespace, name }) = (SOURCES[first.0].kind, &first.1);
     let message = format!(
         "{kind} {namespace}/{name} is about {} {} already: delete one of them",
         about.kind, about.name
     );
-    Rejection::new("conflict", message)
+    ObjectRejection::new("conflict", message)
 }
 
 #[cfg(test)]
@@ -494,13 +498,13 @@ mod tests {
     fn many_objects_are_not_applied_again_at_the_same_time() {
         let stored = |number: u32| {
             let object = json!({ "apiVersion": "v1", "kind": "Service", "metadata": { "name": format!("service-{number}") } });
-            let mut stored = Stored::new(serde_json::from_value(object).unwrap());
-            stored.tried(true);
+            let mut stored = TrackedObject::new(serde_json::from_value(object).unwrap());
+            stored.reschedule(true);
             (stored.due.duration_since(Instant::now()) + Duration::from_millis(500)).as_secs()
         };
         let mut parts: BTreeMap<u64, usize> = BTreeMap::new();
         (0..1000).for_each(|number| *parts.entry(stored(number)).or_default() += 1);
-        assert_eq!(parts.len(), PARTS as usize, "{parts:?}");
+        assert_eq!(parts.len(), RESYNC_SHARDS as usize, "{parts:?}");
         assert!(parts.iter().all(|(due, count)| (60..=120).contains(due) && *count < 150), "{parts:?}");
     }
 }

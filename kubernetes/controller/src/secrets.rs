@@ -1,6 +1,6 @@
 //! Secrets that the controllers of an installation share.
 
-use crate::place::Place;
+use crate::install_scope::InstallScope;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::PostParams;
@@ -8,7 +8,7 @@ use kube::{Api, Client};
 use std::collections::BTreeMap;
 
 /// The data of a Secret.
-pub(crate) type Data = BTreeMap<String, Vec<u8>>;
+pub(crate) type SecretData = BTreeMap<String, Vec<u8>>;
 
 /// A Secret with its version, so that of two who change it the later one notices.
 pub(crate) struct StoredSecret {
@@ -24,33 +24,38 @@ impl StoredSecret {
 
 /// The Secrets of an installation.
 #[derive(Clone)]
-pub(crate) struct Secrets {
+pub(crate) struct SecretStore {
     client: Client,
-    place: Place,
+    install: InstallScope,
     api: Api<Secret>,
 }
 
-impl Secrets {
-    pub(crate) fn new(client: &Client, place: &Place) -> Self {
-        Self { client: client.clone(), place: place.clone(), api: place.api(client) }
+impl SecretStore {
+    pub(crate) fn new(client: &Client, install: &InstallScope) -> Self {
+        Self { client: client.clone(), install: install.clone(), api: install.api(client) }
     }
 
     /// The Secret `PREFIX-WHAT`, if there is one.
     pub(crate) async fn get(&self, what: &str) -> kube::Result<Option<StoredSecret>> {
-        Ok(self.api.get_opt(&self.place.named(what)).await?.map(|secret| StoredSecret { secret }))
+        Ok(self.api.get_opt(&self.install.object_name(what)).await?.map(|secret| StoredSecret { secret }))
     }
 
     /// Makes the Secret, or replaces the data of `old`. False if somebody else was faster.
-    pub(crate) async fn put(&self, what: &str, old: Option<StoredSecret>, data: Data) -> kube::Result<bool> {
+    pub(crate) async fn put(
+        &self,
+        what: &str,
+        old: Option<StoredSecret>,
+        data: SecretData,
+    ) -> kube::Result<bool> {
         let data = Some(data.into_iter().map(|(key, value)| (key, ByteString(value))).collect());
-        let name = self.place.named(what);
+        let name = self.install.object_name(what);
         let stored = match old {
             Some(StoredSecret { secret }) => {
                 let secret = Secret { data, ..secret };
                 self.api.replace(&name, &PostParams::default(), &secret).await
             }
             None => {
-                let metadata = self.place.owned(&self.client, name).await?;
+                let metadata = self.install.owned_metadata(&self.client, name).await?;
                 let secret = Secret { metadata, data, ..Secret::default() };
                 self.api.create(&PostParams::default(), &secret).await
             }

@@ -1,20 +1,20 @@
 //! What this controller serves over HTTPS: the webhook for the API server, and join tokens for
 //! further gateways.
 
-use crate::admin::AdminApi;
+use crate::admin::GatewayAdminApi;
 use crate::admission_ports;
-use crate::events::Events;
-use crate::joins::{self, AUDIENCE, RateLimit};
-use crate::place::Place;
-use crate::validate;
-use crate::webhook::{self, AdmissionReview};
+use crate::events::EventRecorder;
+use crate::gateway_join::{self, AUDIENCE, JoinRateLimit};
+use crate::injection_webhook::{self, AdmissionReview};
+use crate::install_scope::InstallScope;
+use crate::validating_webhook;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use axum::{Json, Router};
-use causeway_gateway::admin::api::Ca;
-use causeway_inject::{Capture, Pin, Settings};
+use causeway_gateway::admin::api::CaInfo;
+use causeway_inject::{CaptureInstaller, InjectionSettings, PinSource};
 use causeway_runtime::ReadyGuard;
 use kube::Client;
 use serde_json::Value;
@@ -23,50 +23,50 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// The largest review: an object has at most 3 MiB, and a review may have it twice.
-const MAX_REVIEW: usize = 8 << 20;
+const MAX_REVIEW_BYTES: usize = 8 << 20;
 /// How often the gateway is asked for the pin.
-const LOOK: Duration = Duration::from_secs(5);
+const PIN_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// How often while there is none yet.
-const FIRST: Duration = Duration::from_millis(250);
+const PIN_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// What requests need.
-pub(crate) struct ServerState {
+pub(crate) struct WebhookState {
     pub(crate) client: Client,
-    pub(crate) place: Place,
-    pub(crate) admin: AdminApi,
-    pub(crate) sidecar: Settings,
+    pub(crate) install: InstallScope,
+    pub(crate) admin: GatewayAdminApi,
+    pub(crate) sidecar: InjectionSettings,
     pub(crate) agents: bool,
-    pub(crate) events: Events,
+    pub(crate) events: EventRecorder,
     /// Of those who ask to join as gateways.
-    pub(crate) rate: RateLimit,
+    pub(crate) rate: JoinRateLimit,
     /// Where the mesh cluster is, once the gateway has said so.
     pub(crate) pin: watch::Receiver<Option<String>>,
 }
 
-type Failed = (StatusCode, String);
+type WebhookFailure = (StatusCode, String);
 
-pub(crate) fn router(served: ServerState) -> Router {
+pub(crate) fn router(state: WebhookState) -> Router {
     Router::new()
-        .route("/inject", post(inject).layer(DefaultBodyLimit::max(MAX_REVIEW)))
-        .route("/validate", post(validate).layer(DefaultBodyLimit::max(MAX_REVIEW)))
+        .route("/inject", post(inject).layer(DefaultBodyLimit::max(MAX_REVIEW_BYTES)))
+        .route("/validate", post(validate).layer(DefaultBodyLimit::max(MAX_REVIEW_BYTES)))
         .route("/join", post(join))
-        .with_state(Arc::new(served))
+        .with_state(Arc::new(state))
 }
 
 async fn inject(
-    State(served): State<Arc<ServerState>>,
+    State(state): State<Arc<WebhookState>>,
     Json(review): Json<AdmissionReview>,
-) -> Result<Json<Value>, Failed> {
-    let pin = served.pin.borrow().clone();
+) -> Result<Json<Value>, WebhookFailure> {
+    let pin = state.pin.borrow().clone();
     let pin = pin
         .ok_or((StatusCode::SERVICE_UNAVAILABLE, "the gateway of this pod has not started yet".to_owned()))?;
-    let mut settings = Settings { pin: Pin::Text(pin), ..served.sidecar.clone() };
-    if served.agents {
-        settings.capture = Capture::Agent(crate::agent::PORT);
+    let mut settings = InjectionSettings { pin: PinSource::Text(pin), ..state.sidecar.clone() };
+    if state.agents {
+        settings.capture = CaptureInstaller::Agent(crate::node_agent::PORT);
     }
     let (pod, namespace) = (&review.request.object, &review.request.namespace);
     if causeway_inject::refuses_plain_traffic(pod) {
-        match admission_ports::of(&served.client, pod, namespace).await {
+        match admission_ports::webhook_ports(&state.client, pod, namespace).await {
             Ok(ports) => settings.open_ports = ports,
             Err(error) => {
                 tracing::warn!(
@@ -76,39 +76,39 @@ async fn inject(
             }
         }
     }
-    Ok(Json(webhook::review(review, &settings, &served.events)))
+    Ok(Json(injection_webhook::review(review, &settings, &state.events)))
 }
 
 async fn validate(
-    State(served): State<Arc<ServerState>>,
+    State(state): State<Arc<WebhookState>>,
     Json(review): Json<AdmissionReview>,
 ) -> Json<Value> {
-    Json(validate::review(review, &served.admin).await)
+    Json(validating_webhook::review(review, &state.admin).await)
 }
 
 /// A join token for the gateway whose service-account token the request shows.
-async fn join(State(served): State<Arc<ServerState>>, headers: HeaderMap) -> Result<String, Failed> {
-    let shown = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
-    let Some(shown) = shown else {
+async fn join(State(state): State<Arc<WebhookState>>, headers: HeaderMap) -> Result<String, WebhookFailure> {
+    let bearer = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+    let Some(bearer) = bearer else {
         let message =
             format!("show a service-account token for the audience {AUDIENCE} (Authorization: Bearer TOKEN)");
         return Err((StatusCode::UNAUTHORIZED, message));
     };
-    joins::token(&served.client, &served.place, &served.admin, (&served.rate, shown)).await
+    gateway_join::token(&state.client, &state.install, &state.admin, (&state.rate, bearer)).await
 }
 
 /// Follows the pin; `ready` is dropped when there is one.
-pub(crate) async fn follow_pin(admin: AdminApi, pin: watch::Sender<Option<String>>, ready: ReadyGuard) {
+pub(crate) async fn watch_pin(admin: GatewayAdminApi, pin: watch::Sender<Option<String>>, ready: ReadyGuard) {
     let mut ready = Some(ready);
     loop {
-        match admin.get::<Ca>("/v1/ca").await {
-            Ok(Ca { pin: Some(now), .. }) => {
+        match admin.get::<CaInfo>("/v1/ca").await {
+            Ok(CaInfo { pin: Some(now), .. }) => {
                 pin.send_if_modified(|known| known.replace(now.clone()).as_ref() != Some(&now));
                 drop(ready.take());
             }
             Ok(_) => tracing::debug!("no gateway says at which address it is reached"),
             Err(error) => tracing::debug!(%error, "there is no pin yet"),
         }
-        tokio::time::sleep(if ready.is_some() { FIRST } else { LOOK }).await;
+        tokio::time::sleep(if ready.is_some() { PIN_RETRY_DELAY } else { PIN_REFRESH_INTERVAL }).await;
     }
 }

@@ -1,6 +1,6 @@
 //! What a pod's annotations say of its sidecar.
 
-use crate::{Error, Settings};
+use crate::{Error, InjectionSettings};
 use serde_json::{Map, Value};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -60,7 +60,9 @@ impl PodAnnotations {
             };
             match key {
                 "inject" => drop(checked(matches!(text, "enabled" | "disabled"))?),
-                "serve" => options.serve = each(is_served)?.iter().map(|item| served(item)).collect(),
+                "serve" => {
+                    options.serve = each(is_serve_spec)?.iter().map(|item| to_serve_flag(item)).collect()
+                }
                 "exclude-outbound-ports" => options.exclude_ports = each(is_ports)?,
                 "exclude-outbound-cidrs" => options.exclude_cidrs = each(is_network)?,
                 "inbound" => options.refuse_inbound = checked(matches!(text, "pass" | "refuse"))? == "refuse",
@@ -77,8 +79,8 @@ impl PodAnnotations {
     }
 
     /// The requests and limits of the sidecar's container.
-    pub(crate) fn resources(&self, settings: &Settings) -> Value {
-        let or = |own: &Option<String>, usual: &String| own.clone().unwrap_or_else(|| usual.clone());
+    pub(crate) fn resources(&self, settings: &InjectionSettings) -> Value {
+        let or = |own: &Option<String>, default: &String| own.clone().unwrap_or_else(|| default.clone());
         let requests = serde_json::json!({ "cpu": or(&self.cpu, &settings.cpu), "memory": or(&self.memory, &settings.memory) });
         let limits = [
             ("cpu", self.cpu_limit.as_ref().or(settings.cpu_limit.as_ref())),
@@ -95,8 +97,9 @@ impl PodAnnotations {
 }
 
 fn unknown(name: &str, key: &str) -> Error {
-    let alike = KNOWN.iter().map(|(known, _)| (strsim::normalized_damerau_levenshtein(known, key), *known));
-    let closest = alike.max_by(|a, b| a.0.total_cmp(&b.0)).filter(|(alike, _)| *alike > 0.6);
+    let similarity =
+        KNOWN.iter().map(|(known, _)| (strsim::normalized_damerau_levenshtein(known, key), *known));
+    let closest = similarity.max_by(|a, b| a.0.total_cmp(&b.0)).filter(|(similarity, _)| *similarity > 0.6);
     let closest = closest.map(|(_, known)| format!("{PREFIX}{known}"));
     let known: Vec<String> = KNOWN.iter().map(|(known, _)| format!("{PREFIX}{known}")).collect();
     Error::Unknown { name: name.to_owned(), closest, known: known.join(", ") }
@@ -128,13 +131,13 @@ fn is_quantity(text: &str) -> bool {
     digits.parse::<f64>().is_ok_and(|amount| amount > 0.0) && text.len() - digits.len() <= 2
 }
 
-fn is_served(text: &str) -> bool {
+fn is_serve_spec(text: &str) -> bool {
     text.rsplit_once('=')
         .is_some_and(|(service, target)| is_port(target) && service.contains('.') && service.contains(':'))
 }
 
 /// As `causeway sidecar --serve` takes it.
-fn served(text: &str) -> String {
+fn to_serve_flag(text: &str) -> String {
     text.rsplit_once('=')
         .map_or_else(|| text.to_owned(), |(service, target)| format!("{service}=127.0.0.1:{target}"))
 }

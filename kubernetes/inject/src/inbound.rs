@@ -12,22 +12,22 @@ pub fn refuses_plain_traffic(pod: &Value) -> bool {
 }
 
 /// All TCP ports but those that `options` exclude and the `open` ones, as `--served-port` takes them.
-pub(crate) fn closed(options: &PodAnnotations, open: impl Iterator<Item = u16>) -> String {
+pub(crate) fn closed_ports(options: &PodAnnotations, open: impl Iterator<Item = u16>) -> String {
     let excluded = options.open_ports.iter().filter_map(|text| ports(text));
     let mut open: Vec<RangeInclusive<u16>> = excluded.chain(open.map(|port| port..=port)).collect();
     open.sort_unstable_by_key(|range| *range.start());
-    let (mut next, mut closed) = (1_u32, Vec::new());
+    let (mut next, mut closed_ports) = (1_u32, Vec::new());
     for range in open {
         let (first, last) = (u32::from(*range.start()), u32::from(*range.end()));
         if next < first {
-            closed.push(format!("{next}-{}", first - 1));
+            closed_ports.push(format!("{next}-{}", first - 1));
         }
         next = next.max(last + 1);
     }
     if next <= u32::from(u16::MAX) {
-        closed.push(format!("{next}-{}", u16::MAX));
+        closed_ports.push(format!("{next}-{}", u16::MAX));
     }
-    closed.join(",")
+    closed_ports.join(",")
 }
 
 #[cfg(test)]
@@ -38,7 +38,7 @@ mod tests {
     fn what_is_not_excluded_is_closed() {
         let of = |excluded: &[&str], open: &[u16]| {
             let open_ports = excluded.iter().map(ToString::to_string).collect();
-            closed(&PodAnnotations { open_ports, ..PodAnnotations::default() }, open.iter().copied())
+            closed_ports(&PodAnnotations { open_ports, ..PodAnnotations::default() }, open.iter().copied())
         };
         assert_eq!(of(&[], &[]), "1-65535");
         assert_eq!(of(&["9100-9110", "9105-9200", "1"], &[7446]), "2-7445,7447-9099,9201-65535");

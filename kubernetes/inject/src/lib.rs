@@ -12,7 +12,7 @@ mod workloads;
 
 pub use inbound::refuses_plain_traffic;
 pub use pod::inject_pod;
-pub use services::{Service, port_protocol};
+pub use services::{ServiceManifest, port_protocol};
 pub use workloads::{InjectionResult, inject};
 
 use std::net::IpAddr;
@@ -26,7 +26,7 @@ pub const SIDECAR: &str = "causeway.mesh/sidecar";
 
 /// Where a sidecar finds the pin, which says which mesh cluster it joins.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Pin {
+pub enum PinSource {
     /// In the key `pin` of this ConfigMap of the pod's namespace.
     ConfigMap(String),
     /// Here.
@@ -35,7 +35,7 @@ pub enum Pin {
 
 /// Who installs the rules that lead the application's traffic to the sidecar.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Capture {
+pub enum CaptureInstaller {
     /// An init container, which needs `NET_ADMIN`.
     Privileged,
     /// The agent of the node at this port, which an init container without privileges asks.
@@ -44,7 +44,7 @@ pub enum Capture {
 
 /// What every sidecar gets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
+pub struct InjectionSettings {
     /// The image, which has `causeway`, `nft` and `ip`.
     pub image: String,
     /// When the kubelet pulls it; nothing leaves that to the tag.
@@ -52,9 +52,9 @@ pub struct Settings {
     /// The Secrets of the pod's namespace with which the kubelet pulls it.
     pub pull_secrets: Vec<String>,
     /// Who installs the capture rules.
-    pub capture: Capture,
+    pub capture: CaptureInstaller,
     /// Which cluster it joins.
-    pub pin: Pin,
+    pub pin: PinSource,
     /// The domain of the Kubernetes cluster.
     pub domain: String,
     /// For whom the service-account token is, as the attestor has it.
@@ -75,14 +75,14 @@ pub struct Settings {
     pub log: String,
 }
 
-impl Default for Settings {
+impl Default for InjectionSettings {
     fn default() -> Self {
         Self {
             image: String::new(),
             pull_policy: None,
             pull_secrets: Vec::new(),
-            capture: Capture::Privileged,
-            pin: Pin::ConfigMap("causeway".to_owned()),
+            capture: CaptureInstaller::Privileged,
+            pin: PinSource::ConfigMap("causeway".to_owned()),
             domain: "cluster.local".to_owned(),
             audience: "causeway".to_owned(),
             cpu: "10m".to_owned(),

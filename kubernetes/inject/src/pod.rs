@@ -1,22 +1,25 @@
 //! What a pod gets: the containers of its sidecar, and what these mount.
 
 use crate::annotations::PodAnnotations;
-use crate::inbound::closed;
-use crate::{Capture, Error, INJECT, Pin, SIDECAR as LABEL, Service, Settings, SkipReason};
+use crate::inbound::closed_ports;
+use crate::{
+    CaptureInstaller, Error, INJECT, InjectionSettings, PinSource, SIDECAR as LABEL, ServiceManifest,
+    SkipReason,
+};
 use serde_json::{Map, Value, json};
 
 /// The user that the sidecar runs as: what it sends is not captured.
-const USER: u64 = 1337;
+const SIDECAR_UID: u64 = 1337;
 /// The port of its telemetry.
-const TELEMETRY: u16 = 7446;
+const TELEMETRY_PORT: u16 = 7446;
 /// The container with the sidecar, and the one that sets up capture before it.
-const SIDECAR: &str = "causeway";
-const CAPTURE: &str = "causeway-init";
+const SIDECAR_CONTAINER: &str = "causeway";
+const INIT_CONTAINER: &str = "causeway-init";
 /// Which container `kubectl exec` and `kubectl logs` take.
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
 /// What becomes of a pod.
-pub(crate) type Outcome = Result<Result<(), SkipReason>, Error>;
+pub(crate) type PodInjectionResult = Result<Result<(), SkipReason>, Error>;
 
 /// Adds the sidecar to a pod that is about to be created in `namespace`. What it serves a
 /// controller says while it runs.
@@ -26,13 +29,18 @@ pub(crate) type Outcome = Result<Result<(), SkipReason>, Error>;
 pub fn inject_pod(
     pod: &mut Value,
     namespace: &str,
-    settings: &Settings,
+    settings: &InjectionSettings,
 ) -> Result<Result<(), SkipReason>, Error> {
     add(pod, namespace, &[], settings)
 }
 
 /// Adds the sidecar to `pod`, which has `metadata` and `spec` and lives in `namespace`.
-pub(crate) fn add(pod: &mut Value, namespace: &str, services: &[Service], settings: &Settings) -> Outcome {
+pub(crate) fn add(
+    pod: &mut Value,
+    namespace: &str,
+    services: &[ServiceManifest],
+    settings: &InjectionSettings,
+) -> PodInjectionResult {
     let map = |pod: &Value, path| pod.pointer(path).and_then(Value::as_object).cloned().unwrap_or_default();
     let (labels, annotations) = (map(pod, "/metadata/labels"), map(pod, "/metadata/annotations"));
     let says = |value: &str| [&labels, &annotations].iter().any(|all| all.get(INJECT) == Some(&json!(value)));
@@ -47,7 +55,7 @@ pub(crate) fn add(pod: &mut Value, namespace: &str, services: &[Service], settin
     let containers = |key: &str| spec.get(key).and_then(Value::as_array).cloned().unwrap_or_default();
     let (init, own) = (containers("initContainers"), containers("containers"));
     let first = own.first().and_then(name).ok_or(Error::Malformed("spec.containers"))?.to_owned();
-    if init.iter().chain(&own).any(|container| name(container) == Some(SIDECAR)) {
+    if init.iter().chain(&own).any(|container| name(container) == Some(SIDECAR_CONTAINER)) {
         return Ok(Err(SkipReason::Present));
     }
     check_users(spec, init.iter().chain(&own))?;
@@ -58,16 +66,16 @@ pub(crate) fn add(pod: &mut Value, namespace: &str, services: &[Service], settin
     serve.sort();
     serve.dedup();
     let mut all = Vec::new();
-    if settings.capture == Capture::Privileged {
-        all.push(capture(capture_flags(&options, &serve, settings), settings));
+    if settings.capture == CaptureInstaller::Privileged {
+        all.push(init_container(capture_flags(&options, &serve, settings), settings));
     }
-    all.push(sidecar(&options, &serve, settings));
+    all.push(sidecar_container(&options, &serve, settings));
     all.extend(init);
 
     let spec = pod.get_mut("spec").and_then(Value::as_object_mut).ok_or(Error::Malformed("spec"))?;
     spec.insert("initContainers".to_owned(), all.into());
     let volumes = spec.entry("volumes").or_insert_with(|| json!([]));
-    volumes.as_array_mut().ok_or(Error::Malformed("spec.volumes"))?.extend(volumes_of(settings));
+    volumes.as_array_mut().ok_or(Error::Malformed("spec.volumes"))?.extend(sidecar_volumes(settings));
     if !settings.pull_secrets.is_empty() {
         let secrets = spec.entry("imagePullSecrets").or_insert_with(|| json!([]));
         let secrets = secrets.as_array_mut().ok_or(Error::Malformed("spec.imagePullSecrets"))?;
@@ -99,14 +107,14 @@ fn name(container: &Value) -> Option<&str> {
 /// What runs as the sidecar's user would pass by it.
 fn check_users<'a>(spec: &Value, mut containers: impl Iterator<Item = &'a Value>) -> Result<(), Error> {
     let user = |of: &Value| of.pointer("/securityContext/runAsUser").and_then(Value::as_u64);
-    let of_pod = user(spec);
-    match containers.find(|container| user(container).or(of_pod) == Some(USER)) {
+    let pod_user = user(spec);
+    match containers.find(|container| user(container).or(pod_user) == Some(SIDECAR_UID)) {
         Some(container) => Err(Error::User(format!("container {}", name(container).unwrap_or_default()))),
         None => Ok(()),
     }
 }
 
-fn image(container: &mut Value, settings: &Settings) {
+fn set_image(container: &mut Value, settings: &InjectionSettings) {
     container["image"] = settings.image.clone().into();
     if let Some(policy) = &settings.pull_policy {
         container["imagePullPolicy"] = policy.clone().into();
@@ -116,8 +124,8 @@ fn image(container: &mut Value, settings: &Settings) {
 /// What every Pod Security level allows.
 fn unprivileged() -> Value {
     json!({
-        "runAsUser": USER,
-        "runAsGroup": USER,
+        "runAsUser": SIDECAR_UID,
+        "runAsGroup": SIDECAR_UID,
         "runAsNonRoot": true,
         "allowPrivilegeEscalation": false,
         "readOnlyRootFilesystem": true,
@@ -127,15 +135,15 @@ fn unprivileged() -> Value {
 }
 
 /// What `causeway sidecar init` is told.
-fn capture_flags(options: &PodAnnotations, serve: &[String], settings: &Settings) -> Vec<String> {
-    let mut args = vec!["--capture=redirect".to_owned(), format!("--uid={USER}")];
+fn capture_flags(options: &PodAnnotations, serve: &[String], settings: &InjectionSettings) -> Vec<String> {
+    let mut args = vec!["--capture=redirect".to_owned(), format!("--uid={SIDECAR_UID}")];
     args.extend(options.exclude_ports.iter().map(|ports| format!("--exclude-port={ports}")));
     args.extend(options.exclude_cidrs.iter().map(|network| format!("--exclude-cidr={network}")));
     if options.refuse_inbound {
-        let open = settings.open_ports.iter().copied().chain([TELEMETRY]);
+        let open = settings.open_ports.iter().copied().chain([TELEMETRY_PORT]);
         // what it will serve is not known yet, so all ports are closed
-        let tcp = Some(closed(options, open)).filter(|ports| !ports.is_empty());
-        let udp = serve.iter().filter_map(|serve| served_datagrams(serve));
+        let tcp = Some(closed_ports(options, open)).filter(|ports| !ports.is_empty());
+        let udp = serve.iter().filter_map(|serve| served_udp_port(serve));
         let closed: Vec<String> =
             tcp.into_iter().chain(udp).map(|ports| format!("--served-port={ports}")).collect();
         if !closed.is_empty() {
@@ -151,10 +159,10 @@ fn capture_flags(options: &PodAnnotations, serve: &[String], settings: &Settings
 }
 
 /// Sets up the capture of what the other containers send, and ends.
-fn capture(flags: Vec<String>, settings: &Settings) -> Value {
+fn init_container(flags: Vec<String>, settings: &InjectionSettings) -> Value {
     let args: Vec<String> = ["sidecar", "init"].map(str::to_owned).into_iter().chain(flags).collect();
     let mut container = json!({
-        "name": CAPTURE,
+        "name": INIT_CONTAINER,
         "args": args,
         "env": [host_ip()],
         // why it fails is said in the status of the pod
@@ -169,12 +177,12 @@ fn capture(flags: Vec<String>, settings: &Settings) -> Value {
         },
         "resources": { "requests": { "cpu": settings.cpu, "memory": settings.memory } },
     });
-    image(&mut container, settings);
+    set_image(&mut container, settings);
     container
 }
 
 /// The application's port in what `--serve` takes, if it is for datagrams.
-fn served_datagrams(serve: &str) -> Option<String> {
+fn served_udp_port(serve: &str) -> Option<String> {
     let (service, target) = serve.rsplit_once('=')?;
     let port = target.rsplit(':').next()?;
     service.ends_with("/udp").then(|| format!("{port}/udp"))
@@ -187,10 +195,10 @@ fn host_ip() -> Value {
 
 /// A native sidecar: it starts before the other init containers, which may call services, and ends
 /// after the application, also that of a Job.
-fn sidecar(options: &PodAnnotations, serve: &[String], settings: &Settings) -> Value {
+fn sidecar_container(options: &PodAnnotations, serve: &[String], settings: &InjectionSettings) -> Value {
     let log = options.log.as_ref().unwrap_or(&settings.log);
     let mut args: Vec<String> = vec!["sidecar".into()];
-    if let Capture::Agent(port) = settings.capture {
+    if let CaptureInstaller::Agent(port) = settings.capture {
         // no container of its own: each that ends before the application starts takes the kubelet a second
         args.push("init".into());
         args.extend(capture_flags(options, serve, settings));
@@ -204,20 +212,20 @@ fn sidecar(options: &PodAnnotations, serve: &[String], settings: &Settings) -> V
         "--capture-udp=false".into(),
         "--instance=$(POD_UID)".into(),
         format!("--dns-kubernetes={}", settings.domain),
-        format!("--telemetry=[::]:{TELEMETRY}"),
+        format!("--telemetry=[::]:{TELEMETRY_PORT}"),
         format!("--log={log}"),
     ]);
     args.extend(options.drain.iter().map(|drain| format!("--drain={drain}")));
     args.extend(serve.iter().map(|serve| format!("--serve={serve}")));
     let pin = match &settings.pin {
-        Pin::ConfigMap(name) => {
+        PinSource::ConfigMap(name) => {
             let key = json!({ "configMapKeyRef": { "name": name, "key": "pin" } });
             json!({ "name": "CAUSEWAY_PIN", "valueFrom": key })
         }
-        Pin::Text(text) => json!({ "name": "CAUSEWAY_PIN", "value": text }),
+        PinSource::Text(text) => json!({ "name": "CAUSEWAY_PIN", "value": text }),
     };
     let mut container = json!({
-        "name": SIDECAR,
+        "name": SIDECAR_CONTAINER,
         "restartPolicy": "Always",
         "terminationMessagePolicy": "FallbackToLogsOnError",
         "args": args,
@@ -226,14 +234,14 @@ fn sidecar(options: &PodAnnotations, serve: &[String], settings: &Settings) -> V
             { "name": "POD_UID", "valueFrom": { "fieldRef": { "fieldPath": "metadata.uid" } } },
             host_ip(),
         ],
-        "ports": [{ "name": "causeway", "containerPort": TELEMETRY }],
+        "ports": [{ "name": "causeway", "containerPort": TELEMETRY_PORT }],
         // the application starts once its traffic is taken, and the pod is ready when the sidecar has joined the mesh
         "lifecycle": { "postStart": { "exec": {
-            "command": ["/usr/bin/causeway", "sidecar", "wait", format!("--telemetry=127.0.0.1:{TELEMETRY}")],
+            "command": ["/usr/bin/causeway", "sidecar", "wait", format!("--telemetry=127.0.0.1:{TELEMETRY_PORT}")],
         } } },
         // a probe waits until the sidecar has joined: otherwise the next one comes a second later
         "readinessProbe": {
-            "httpGet": { "path": "/ready?within=1s", "port": TELEMETRY },
+            "httpGet": { "path": "/ready?within=1s", "port": TELEMETRY_PORT },
             "periodSeconds": 1,
             "timeoutSeconds": 2,
             "failureThreshold": 1,
@@ -249,11 +257,11 @@ fn sidecar(options: &PodAnnotations, serve: &[String], settings: &Settings) -> V
         let ips: Vec<String> = settings.service_ips.iter().map(ToString::to_string).collect();
         env.push(json!({ "name": "CAUSEWAY_SERVICE_IPS", "value": ips.join(",") }));
     }
-    image(&mut container, settings);
+    set_image(&mut container, settings);
     container
 }
 
-fn volumes_of(settings: &Settings) -> [Value; 2] {
+fn sidecar_volumes(settings: &InjectionSettings) -> [Value; 2] {
     let token = json!({ "path": "causeway", "audience": settings.audience, "expirationSeconds": 3600 });
     [
         json!({ "name": "causeway-token", "projected": { "sources": [{ "serviceAccountToken": token }] } }),
@@ -265,8 +273,8 @@ fn volumes_of(settings: &Settings) -> [Value; 2] {
 mod tests {
     use super::*;
 
-    fn add_to(mut pod: Value) -> (Outcome, Value) {
-        let settings = Settings { image: "causeway:1".into(), ..Settings::default() };
+    fn add_to(mut pod: Value) -> (PodInjectionResult, Value) {
+        let settings = InjectionSettings { image: "causeway:1".into(), ..InjectionSettings::default() };
         (add(&mut pod, "shop", &[], &settings), pod)
     }
 
@@ -288,7 +296,7 @@ mod tests {
             .iter()
             .map(|one| one["name"].as_str().unwrap())
             .collect();
-        assert_eq!(names, [CAPTURE, SIDECAR, "migrate"]);
+        assert_eq!(names, [INIT_CONTAINER, SIDECAR_CONTAINER, "migrate"]);
         assert_eq!(pod["spec"]["initContainers"][1]["restartPolicy"], "Always");
         assert_eq!(pod["spec"]["containers"], given["spec"]["containers"]);
         assert_eq!(pod["spec"]["volumes"][0], json!({ "name": "data" }));
@@ -302,7 +310,7 @@ mod tests {
         let mut disabled = pod(&json!({}));
         disabled["metadata"] = json!({ "labels": { INJECT: "disabled" } });
         assert_eq!(add_to(disabled).0, Ok(Err(SkipReason::Disabled)));
-        let user = json!({ "securityContext": { "runAsUser": USER } });
+        let user = json!({ "securityContext": { "runAsUser": SIDECAR_UID } });
         assert!(add_to(pod(&user)).0.unwrap_err().to_string().contains("container app runs as user 1337"));
         assert_eq!(add_to(json!({})).0, Err(Error::Malformed("spec")));
         assert_eq!(add_to(json!({ "spec": {} })).0, Err(Error::Malformed("spec.containers")));
@@ -310,25 +318,28 @@ mod tests {
 
     #[test]
     fn with_an_agent_the_sidecar_has_its_rules_installed_without_a_privilege() {
-        let settings = Settings { capture: Capture::Agent(7449), ..Settings::default() };
+        let settings =
+            InjectionSettings { capture: CaptureInstaller::Agent(7449), ..InjectionSettings::default() };
         let mut pod = pod(&json!({}));
         add(&mut pod, "shop", &[], &settings).unwrap().unwrap();
-        let sidecar = &pod["spec"]["initContainers"][0];
-        assert_eq!(sidecar["name"], SIDECAR);
-        let args = sidecar["args"].as_array().unwrap();
+        let sidecar_container = &pod["spec"]["initContainers"][0];
+        assert_eq!(sidecar_container["name"], SIDECAR_CONTAINER);
+        let args = sidecar_container["args"].as_array().unwrap();
         let place = args.iter().position(|arg| arg == "--").unwrap();
         assert_eq!((&args[1], &args[place - 1]), (&json!("init"), &json!("--agent=$(HOST_IP):7449")));
         assert_eq!(args[place + 1], "--join-with=kubernetes");
-        assert_eq!(sidecar["securityContext"]["runAsNonRoot"], true);
+        assert_eq!(sidecar_container["securityContext"]["runAsNonRoot"], true);
     }
 
     #[test]
     fn a_sidecar_serves_both_families_and_knows_where_services_have_addresses() {
         let service_ips = ["10.96.3.4", "fd00:10:96::7"].map(|ip| ip.parse().unwrap()).to_vec();
         let mut pod = pod(&json!({}));
-        add(&mut pod, "shop", &[], &Settings { service_ips, ..Settings::default() }).unwrap().unwrap();
-        let sidecar = &pod["spec"]["initContainers"][1];
-        let has = |list: &str, wanted: Value| sidecar[list].as_array().unwrap().contains(&wanted);
+        add(&mut pod, "shop", &[], &InjectionSettings { service_ips, ..InjectionSettings::default() })
+            .unwrap()
+            .unwrap();
+        let sidecar_container = &pod["spec"]["initContainers"][1];
+        let has = |list: &str, wanted: Value| sidecar_container[list].as_array().unwrap().contains(&wanted);
         assert!(has("args", json!("--telemetry=[::]:7446")));
         assert!(has("env", json!({ "name": "CAUSEWAY_SERVICE_IPS", "value": "10.96.3.4,fd00:10:96::7" })));
     }

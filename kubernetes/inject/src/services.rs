@@ -4,21 +4,21 @@ use serde_json::{Map, Value};
 
 /// A Service of Kubernetes, as far as a sidecar needs it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Service {
+pub struct ServiceManifest {
     name: String,
     namespace: String,
     selector: Map<String, Value>,
-    ports: Vec<Port>,
+    ports: Vec<ServiceManifestPort>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Port {
+struct ServiceManifestPort {
     port: u64,
     target: Value,
     protocol: &'static str,
 }
 
-impl Service {
+impl ServiceManifest {
     /// Of a manifest, in `namespace` unless it says another one; `None` if it leads to no pods.
     pub fn read(manifest: &Value, namespace: &str) -> Option<Self> {
         if manifest.get("kind")?.as_str()? != "Service" || manifest.get("apiVersion")?.as_str()? != "v1" {
@@ -57,7 +57,7 @@ impl Service {
         if !self.selects(namespace, labels) {
             return Vec::new();
         }
-        let serve = |port: &Port| {
+        let serve = |port: &ServiceManifestPort| {
             let target = target(port, spec)?;
             Some(format!(
                 "{}.{}:{}{}=127.0.0.1:{target}",
@@ -69,17 +69,17 @@ impl Service {
 }
 
 /// Where a pod with this `spec` listens for `port`.
-fn target(port: &Port, spec: &Value) -> Option<u64> {
+fn target(port: &ServiceManifestPort, spec: &Value) -> Option<u64> {
     match &port.target {
-        Value::String(name) => named(spec, name),
+        Value::String(name) => named_port(spec, name),
         number => number.as_u64(),
     }
 }
 
-fn port(port: &Value) -> Option<Port> {
+fn port(port: &Value) -> Option<ServiceManifestPort> {
     let number = port.get("port")?;
     let target = port.get("targetPort").unwrap_or(number).clone();
-    Some(Port { port: number.as_u64()?, target, protocol: protocol(port)? })
+    Some(ServiceManifestPort { port: number.as_u64()?, target, protocol: protocol(port)? })
 }
 
 fn protocol(port: &Value) -> Option<&'static str> {
@@ -96,11 +96,11 @@ pub fn port_protocol(transport: &str, app_protocol: &str, name: &str) -> Option<
         "UDP" => return Some("/udp"),
         _ => return None,
     }
-    let said = match app_protocol {
+    let declared = match app_protocol {
         "" => name.split('-').next().unwrap_or_default(),
-        said => said,
+        declared => declared,
     };
-    Some(match said.to_ascii_lowercase().as_str() {
+    Some(match declared.to_ascii_lowercase().as_str() {
         "http" | "http2" | "h2c" | "ws" | "kubernetes.io/h2c" | "kubernetes.io/ws" => "/http",
         "grpc" => "/grpc",
         "https" | "tls" | "wss" | "kubernetes.io/wss" | "tcp" | "mysql" | "mongo" | "redis" => "/opaque",
@@ -109,7 +109,7 @@ pub fn port_protocol(transport: &str, app_protocol: &str, name: &str) -> Option<
 }
 
 /// The number of the port that a container calls `name`.
-fn named(spec: &Value, name: &str) -> Option<u64> {
+fn named_port(spec: &Value, name: &str) -> Option<u64> {
     let containers =
         ["initContainers", "containers"].iter().filter_map(|key| spec.get(key)?.as_array()).flatten();
     let ports = containers.filter_map(|container| container.get("ports")?.as_array()).flatten();
@@ -129,7 +129,7 @@ mod tests {
         });
         let spec = json!({ "containers": [{ "ports": [{ "name": "web", "containerPort": 8080 }] }] });
         let labels = json!({ "app": "orders", "tier": "1" });
-        Service::read(&manifest, "shop").unwrap().served("shop", labels.as_object().unwrap(), &spec)
+        ServiceManifest::read(&manifest, "shop").unwrap().served("shop", labels.as_object().unwrap(), &spec)
     }
 
     #[test]
@@ -162,12 +162,16 @@ mod tests {
                 "spec": { "selector": selector, "ports": [{ "port": 80 }] },
             })
         };
-        let service = Service::read(&manifest(json!({ "app": "orders" })), "default").unwrap();
+        let service = ServiceManifest::read(&manifest(json!({ "app": "orders" })), "default").unwrap();
         let serves = |namespace, app| {
             let labels = json!({ "app": app });
             !service.served(namespace, labels.as_object().unwrap(), &json!({})).is_empty()
         };
         assert!(serves("shop", "orders") && !serves("bank", "orders") && !serves("shop", "web"));
-        assert_eq!(Service::read(&manifest(json!({})), "shop"), None, "somebody else says where it leads");
+        assert_eq!(
+            ServiceManifest::read(&manifest(json!({})), "shop"),
+            None,
+            "somebody else says where it leads"
+        );
     }
 }

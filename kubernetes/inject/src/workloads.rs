@@ -1,6 +1,6 @@
 //! Which manifests have a pod, and where in them it is.
 
-use crate::{Error, Service, Settings, SkipReason, pod};
+use crate::{Error, InjectionSettings, ServiceManifest, SkipReason, pod};
 use serde_json::Value;
 
 /// What became of a manifest that has a pod.
@@ -9,11 +9,11 @@ pub struct InjectionResult {
     /// `KIND/NAME`.
     pub workload: String,
     /// Why it got no sidecar, if it did not.
-    pub left: Option<SkipReason>,
+    pub skipped: Option<SkipReason>,
 }
 
 /// Where the pod is in a manifest of this kind.
-fn place(kind: &str) -> Option<&'static str> {
+fn pod_pointer(kind: &str) -> Option<&'static str> {
     match kind {
         "Pod" => Some(""),
         "Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet" | "ReplicationController" | "Job" => {
@@ -33,25 +33,25 @@ fn place(kind: &str) -> Option<&'static str> {
 pub fn inject(
     manifests: &mut [Value],
     namespace: &str,
-    settings: &Settings,
+    settings: &InjectionSettings,
 ) -> Result<Vec<InjectionResult>, (String, Error)> {
     let mut services = Vec::new();
-    each(manifests, &mut |manifest| services.extend(Service::read(manifest, namespace)));
+    for_each_manifest(manifests, &mut |manifest| services.extend(ServiceManifest::read(manifest, namespace)));
     let mut all = Vec::new();
     let mut failed = None;
-    each(manifests, &mut |manifest| {
+    for_each_manifest(manifests, &mut |manifest| {
         let text = |path| manifest.pointer(path).and_then(Value::as_str).unwrap_or_default().to_owned();
         let (kind, name) = (text("/kind"), text("/metadata/name"));
         let own =
             manifest.pointer("/metadata/namespace").and_then(Value::as_str).unwrap_or(namespace).to_owned();
-        let Some(place) = place(&kind) else { return };
+        let Some(place) = pod_pointer(&kind) else { return };
         let workload = format!("{}/{name}", kind.to_lowercase());
         let Some(pod) = manifest.pointer_mut(place) else {
             failed.get_or_insert((workload, Error::Malformed("spec.template")));
             return;
         };
         match pod::add(pod, &own, &services, settings) {
-            Ok(added) => all.push(InjectionResult { workload, left: added.err() }),
+            Ok(added) => all.push(InjectionResult { workload, skipped: added.err() }),
             Err(error) => drop(failed.get_or_insert((workload, error))),
         }
     });
@@ -59,11 +59,11 @@ pub fn inject(
 }
 
 /// Does `visit` with each manifest, those in lists included.
-fn each(manifests: &mut [Value], visit: &mut dyn FnMut(&mut Value)) {
+fn for_each_manifest(manifests: &mut [Value], visit: &mut dyn FnMut(&mut Value)) {
     for manifest in manifests {
         let is_list = manifest.get("kind").and_then(Value::as_str).is_some_and(|kind| kind.ends_with("List"));
         match manifest.get_mut("items").and_then(Value::as_array_mut) {
-            Some(items) if is_list => each(items, visit),
+            Some(items) if is_list => for_each_manifest(items, visit),
             _ => visit(manifest),
         }
     }
@@ -76,7 +76,7 @@ mod tests {
 
     fn workload(kind: &str, template: &Value) -> Value {
         let mut manifest = json!({ "apiVersion": "v1", "kind": kind, "metadata": { "name": "orders" } });
-        let place = place(kind).unwrap();
+        let place = pod_pointer(kind).unwrap();
         let mut at = &mut manifest;
         for step in place.split('/').skip(1) {
             at = &mut at[step];
@@ -98,23 +98,23 @@ mod tests {
             "apiVersion": "v1", "kind": "Service", "metadata": { "name": "orders" },
             "spec": { "selector": { "app": "orders" }, "ports": [{ "name": "http", "port": 80, "targetPort": "http" }] },
         });
-        let settings = Settings { image: "causeway:1".into(), ..Settings::default() };
+        let settings = InjectionSettings { image: "causeway:1".into(), ..InjectionSettings::default() };
         for kind in ["Pod", "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob"] {
             let list = json!({ "kind": "List", "items": [workload(kind, &template), service] });
             let mut manifests = [list, json!({ "kind": "ConfigMap" })];
             let injected = inject(&mut manifests, "shop", &settings).unwrap();
             assert_eq!(
                 injected,
-                [InjectionResult { workload: format!("{}/orders", kind.to_lowercase()), left: None }]
+                [InjectionResult { workload: format!("{}/orders", kind.to_lowercase()), skipped: None }]
             );
-            let pod = manifests[0]["items"][0].pointer(place(kind).unwrap()).unwrap().to_string();
+            let pod = manifests[0]["items"][0].pointer(pod_pointer(kind).unwrap()).unwrap().to_string();
             assert!(pod.contains("--serve=orders.shop:80/http=127.0.0.1:8080"), "{kind}: {pod}");
         }
     }
 
     #[test]
     fn a_pod_that_is_wrong_is_named() {
-        let settings = Settings::default();
+        let settings = InjectionSettings::default();
         let mut manifests = [json!({ "kind": "Deployment", "metadata": { "name": "web" } })];
         let (workload, error) = inject(&mut manifests, "shop", &settings).unwrap_err();
         assert_eq!((workload.as_str(), error), ("deployment/web", Error::Malformed("spec.template")));

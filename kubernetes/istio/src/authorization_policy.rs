@@ -6,52 +6,52 @@
 mod caller;
 mod claims;
 mod issuers;
+mod negation;
 mod operation;
-mod remainder;
 mod rule;
 mod target;
 
-use crate::document::Document;
-use crate::fields::{Fields, mistake};
-use crate::finding::{Finding, Findings};
-use crate::object::Object;
-use crate::{Settings, World};
+use crate::document::ConvertedDocument;
+use crate::fields::{UnreadFields, validation_error};
+use crate::finding::{ConversionFinding, ObjectFindings};
+use crate::object::ManifestObject;
+use crate::{ConversionContext, IstioSettings};
 use causeway_model::{AccessPolicy, ServiceName};
-use issuers::{Issuer, issuers, unused};
-use remainder::remainder;
+use issuers::{IstioIssuer, issuers, unused};
+use negation::invert_negation;
 use serde_json::{Map, Value, json};
-use target::{Target, target};
+use target::{IstioPolicyTarget, target};
 
 /// Why fields are refused that say what is not meant.
 const NO_NEGATION: &str = "access policies say who and what is meant, not what is not: name it, or deny the exceptions by a rule of their own";
 
 /// What is said where everybody may call whom no policy denies.
-const OPEN: &str = "no policy here says who may call, so a rule allows everybody else: convert all policies of a namespace together";
+const ALLOW_OTHERS_NOTE: &str = "no policy here says who may call, so a rule allows everybody else: convert all policies of a namespace together";
 
 /// A policy of Istio that allows or denies.
-struct Policy<'a> {
-    object: &'a Object<'a>,
+struct IstioPolicy<'a> {
+    object: &'a ManifestObject<'a>,
     denies: bool,
     dry_run: bool,
-    target: Target,
+    target: IstioPolicyTarget,
     /// Each with its path.
     rules: Vec<(String, Value)>,
 }
 
 /// What the rules of a policy are converted for.
-struct Scope<'a> {
+struct RuleContext<'a> {
     denies: bool,
     /// The service, if it is for one.
     service: Option<&'a ServiceName>,
     namespace: &'a str,
     /// The issuers whose tokens count there.
     issuers: &'a [&'a str],
-    world: &'a World<'a>,
+    context: &'a ConversionContext<'a>,
     /// Those of the conversion; callers of every cluster are denied.
-    settings: Settings,
+    settings: IstioSettings,
 }
 
-impl Scope<'_> {
+impl RuleContext<'_> {
     fn action(&self) -> &'static str {
         if self.denies { "deny" } else { "allow" }
     }
@@ -59,15 +59,15 @@ impl Scope<'_> {
 
 /// The access policies that the AuthorizationPolicies among `objects` become. They have to be converted together.
 pub(crate) fn convert(
-    objects: &[Object<'_>],
-    world: &World<'_>,
-    findings: &mut Vec<Finding>,
-) -> Vec<Document> {
-    let issuers = issuers(objects, world, findings);
+    objects: &[ManifestObject<'_>],
+    context: &ConversionContext<'_>,
+    findings: &mut Vec<ConversionFinding>,
+) -> Vec<ConvertedDocument> {
+    let issuers = issuers(objects, context, findings);
     let (mut policies, mut found) = (Vec::new(), Vec::new());
     for object in objects.iter().filter(|object| object.is("security.istio.io", "AuthorizationPolicy")) {
-        let mut own = Findings::of(object);
-        match read(object, world, &mut own) {
+        let mut own = ObjectFindings::of(object);
+        match read(object, context, &mut own) {
             Some(policy) => {
                 policies.push(policy);
                 found.push(own);
@@ -78,9 +78,9 @@ pub(crate) fn convert(
     invert(&mut policies, &mut found);
     let mut documents = Vec::new();
     for (policy, mut own) in policies.iter().zip(found) {
-        let made = policy.documents((&policies, &issuers), world, &mut own);
-        for document in &made {
-            if let Some(mistake) = mistake::<AccessPolicy>(&document.spec) {
+        let converted = policy.documents((&policies, &issuers), context, &mut own);
+        for document in &converted {
+            if let Some(mistake) = validation_error::<AccessPolicy>(&document.spec) {
                 own.refuse(
                     "spec",
                     &Value::Null,
@@ -89,34 +89,39 @@ pub(crate) fn convert(
             }
         }
         if !own.is_refused() {
-            documents.extend(made);
+            documents.extend(converted);
         }
         // rules are converted for each service
-        let mut told: Vec<Finding> = Vec::new();
+        let mut unique: Vec<ConversionFinding> = Vec::new();
         for finding in own.list {
-            if !told.contains(&finding) {
-                told.push(finding);
+            if !unique.contains(&finding) {
+                unique.push(finding);
             }
         }
-        findings.extend(told);
+        findings.extend(unique);
     }
-    let jwt =
-        |document: &Document| document.spec.get("jwt").and_then(Value::as_array).cloned().unwrap_or_default();
+    let jwt = |document: &ConvertedDocument| {
+        document.spec.get("jwt").and_then(Value::as_array).cloned().unwrap_or_default()
+    };
     let used: Vec<Value> = documents.iter().flat_map(jwt).collect();
     findings.extend(unused(&issuers, |issuer| used.contains(issuer)));
     documents
 }
 
 /// Reads a policy; nothing if it decides nothing.
-fn read<'a>(object: &'a Object<'a>, world: &World<'_>, findings: &mut Findings<'_>) -> Option<Policy<'a>> {
-    let mut spec = Fields::new(object.spec(), "spec", findings);
+fn read<'a>(
+    object: &'a ManifestObject<'a>,
+    context: &ConversionContext<'_>,
+    findings: &mut ObjectFindings<'_>,
+) -> Option<IstioPolicy<'a>> {
+    let mut spec = UnreadFields::new(object.spec(), "spec", findings);
     let action = spec.text("action", findings).unwrap_or("ALLOW");
     if !matches!(action, "ALLOW" | "DENY") {
-        let instead = match action {
+        let advice = match action {
             "AUDIT" => "the access log of sidecars has every request",
             _ => "no other server is asked who may: let the application ask it, or write rules",
         };
-        findings.refuse("spec.action", &json!(action), instead);
+        findings.refuse("spec.action", &json!(action), advice);
         return None;
     }
     let rules = spec.items("rules", findings).into_iter().map(|(path, rule)| (path, rule.clone())).collect();
@@ -126,24 +131,24 @@ fn read<'a>(object: &'a Object<'a>, world: &World<'_>, findings: &mut Findings<'
     }
     spec.refuse_rest("there is no such field", findings);
     let dry_run = object.value.pointer("/metadata/annotations/istio.io~1dry-run");
-    Some(Policy {
+    Some(IstioPolicy {
         object,
         denies: action == "DENY",
         dry_run: dry_run.is_some_and(|value| value == "true"),
-        target: target(object, world, findings),
+        target: target(object, context, findings),
         rules,
     })
 }
 
 /// Turns policies that deny everything but something into such that allow it, where nothing else is allowed.
-fn invert(policies: &mut [Policy<'_>], findings: &mut [Findings<'_>]) {
-    let left = |policy: &Policy<'_>| remainder(&policy.rules).filter(|_| policy.denies);
+fn invert(policies: &mut [IstioPolicy<'_>], findings: &mut [ObjectFindings<'_>]) {
+    let left = |policy: &IstioPolicy<'_>| invert_negation(&policy.rules).filter(|_| policy.denies);
     let inverted: Vec<Option<(Value, bool)>> = (0..policies.len())
-        .map(|place| {
-            let rule = left(&policies[place])?;
-            let mut others = policies.iter().enumerate().filter(|(other, _)| *other != place);
+        .map(|index| {
+            let rule = left(&policies[index])?;
+            let mut others = policies.iter().enumerate().filter(|(other, _)| *other != index);
             let alone = !others.any(|(_, other)| {
-                (!other.denies || left(other).is_some()) && other.target.meets(&policies[place].target)
+                (!other.denies || left(other).is_some()) && other.target.may_overlap(&policies[index].target)
             });
             Some((rule, alone))
         })
@@ -154,22 +159,22 @@ fn invert(policies: &mut [Policy<'_>], findings: &mut [Findings<'_>]) {
                 (policy.denies, policy.rules) = (false, vec![("spec.rules[0]".to_owned(), rule)])
             }
             Some((_, false)) => {
-                let instead = "it denies everything but this, while other policies allow more: add this to each rule that allows";
-                found.refuse("spec.rules[0]", &policy.rules[0].1, instead);
+                let advice = "it denies everything but this, while other policies allow more: add this to each rule that allows";
+                found.refuse("spec.rules[0]", &policy.rules[0].1, advice);
             }
             None => {}
         }
     }
 }
 
-impl Policy<'_> {
+impl IstioPolicy<'_> {
     /// The access policies that it becomes, beside `all`.
     fn documents(
         &self,
-        (all, issuers): (&[Policy<'_>], &[Issuer<'_>]),
-        world: &World<'_>,
-        findings: &mut Findings<'_>,
-    ) -> Vec<Document> {
+        (all, issuers): (&[IstioPolicy<'_>], &[IstioIssuer<'_>]),
+        context: &ConversionContext<'_>,
+        findings: &mut ObjectFindings<'_>,
+    ) -> Vec<ConvertedDocument> {
         let name = self.object.name;
         if self.denies && self.rules.is_empty() {
             findings.note("spec.rules", &json!([]), "it denies nothing");
@@ -179,82 +184,87 @@ impl Policy<'_> {
             return Vec::new();
         }
         match &self.target {
-            Target::Unclear(_) => Vec::new(),
-            Target::Mesh => {
-                let instead =
+            IstioPolicyTarget::Unclear(_) => Vec::new(),
+            IstioPolicyTarget::Mesh => {
+                let advice =
                     "an access policy is for one namespace at most: copy it into each namespace of the mesh";
-                findings.refuse("metadata.namespace", &json!(self.object.namespace), instead);
+                findings.refuse("metadata.namespace", &json!(self.object.namespace), advice);
                 Vec::new()
             }
-            Target::Services(services) => {
+            IstioPolicyTarget::Services(services) => {
                 let document = |service: &ServiceName| {
-                    let target = Target::Services(vec![service.clone()]);
-                    let open = self.denies && !self.others(all).any(|other| other.target.has(service));
+                    let target = IstioPolicyTarget::Services(vec![service.clone()]);
+                    let open =
+                        self.denies && !self.allow_policies(all).any(|other| other.target.covers(service));
                     let spec = self.spec(
                         (service.to_string(), Some(service), &target),
                         (issuers, open),
-                        world,
+                        context,
                         findings,
                     );
                     if services.len() > 1 || service.namespace().as_str() != self.object.namespace {
-                        Document::of_service("AccessPolicy", name, service, spec)
+                        ConvertedDocument::for_service("AccessPolicy", name, service, spec)
                     } else {
-                        Document::new("AccessPolicy", name, service.namespace().as_str(), spec)
+                        ConvertedDocument::new("AccessPolicy", name, service.namespace().as_str(), spec)
                     }
                 };
                 services.iter().map(document).collect()
             }
-            Target::Namespace(namespace) => self.of_namespace(namespace, (all, issuers), world, findings),
+            IstioPolicyTarget::Namespace(namespace) => {
+                self.namespace_documents(namespace, (all, issuers), context, findings)
+            }
         }
     }
 
     /// Those for all services of `namespace`, and for each one that they would close.
-    fn of_namespace(
+    fn namespace_documents(
         &self,
         namespace: &str,
-        (all, issuers): (&[Policy<'_>], &[Issuer<'_>]),
-        world: &World<'_>,
-        findings: &mut Findings<'_>,
-    ) -> Vec<Document> {
-        let allowed = |service: &ServiceName| self.others(all).any(|other| other.target.has(service));
-        let everywhere =
-            self.others(all).any(|other| other.target == self.target || other.target == Target::Mesh);
-        let somewhere = self.others(all).any(|other| other.target.touches(namespace));
+        (all, issuers): (&[IstioPolicy<'_>], &[IstioIssuer<'_>]),
+        context: &ConversionContext<'_>,
+        findings: &mut ObjectFindings<'_>,
+    ) -> Vec<ConvertedDocument> {
+        let allowed =
+            |service: &ServiceName| self.allow_policies(all).any(|other| other.target.covers(service));
+        let everywhere = self
+            .allow_policies(all)
+            .any(|other| other.target == self.target || other.target == IstioPolicyTarget::Mesh);
+        let somewhere = self.allow_policies(all).any(|other| other.target.may_cover_namespace(namespace));
         let open = self.denies && !somewhere;
         let spec =
-            self.spec((format!("*.{namespace}"), None, &self.target), (issuers, open), world, findings);
-        let mut documents = vec![Document::new("AccessPolicy", self.object.name, namespace, spec)];
+            self.spec((format!("*.{namespace}"), None, &self.target), (issuers, open), context, findings);
+        let mut documents = vec![ConvertedDocument::new("AccessPolicy", self.object.name, namespace, spec)];
         if !self.denies || !somewhere || everywhere {
             return documents;
         }
-        let others = world.inventory.of_namespace(namespace).filter(|service| !allowed(service));
-        documents.extend(others.map(|service| {
+        let allow_policies = context.inventory.services_in(namespace).filter(|service| !allowed(service));
+        documents.extend(allow_policies.map(|service| {
             let spec = self.wrap(&service.to_string(), &[], json!([{ "action": "allow" }]));
-            Document::of_service("AccessPolicy", self.object.name, service, spec)
+            ConvertedDocument::for_service("AccessPolicy", self.object.name, service, spec)
         }));
         if documents.len() > 1 {
-            findings.note("spec.action", &json!("DENY"), OPEN);
+            findings.note("spec.action", &json!("DENY"), ALLOW_OTHERS_NOTE);
         }
         documents
     }
 
     /// The policies that allow, as far as this one counts on them.
-    fn others<'p>(&self, all: &'p [Policy<'p>]) -> impl Iterator<Item = &'p Policy<'p>> {
+    fn allow_policies<'p>(&self, all: &'p [IstioPolicy<'p>]) -> impl Iterator<Item = &'p IstioPolicy<'p>> {
         let dry_run = self.dry_run;
         all.iter().filter(move |other| !other.denies && (dry_run || !other.dry_run))
     }
 
     /// Whether it cannot be told if another policy allows only some callers.
-    fn is_unclear(&self, all: &[Policy<'_>], findings: &mut Findings<'_>) -> bool {
-        let unclear = self
-            .others(all)
-            .find(|other| matches!(other.target, Target::Unclear(_)) && other.target.meets(&self.target));
+    fn is_unclear(&self, all: &[IstioPolicy<'_>], findings: &mut ObjectFindings<'_>) -> bool {
+        let unclear = self.allow_policies(all).find(|other| {
+            matches!(other.target, IstioPolicyTarget::Unclear(_)) && other.target.may_overlap(&self.target)
+        });
         if let Some(other) = unclear {
-            let instead = format!(
+            let advice = format!(
                 "whether everybody else may call depends on the AuthorizationPolicy {}/{}, which cannot be converted",
                 other.object.namespace, other.object.name
             );
-            findings.refuse("spec.action", &json!("DENY"), instead);
+            findings.refuse("spec.action", &json!("DENY"), advice);
         }
         unclear.is_some()
     }
@@ -262,29 +272,32 @@ impl Policy<'_> {
     /// What the access policy for `service` says. With `open` it allows everybody whom it does not deny.
     fn spec(
         &self,
-        (name, service, target): (String, Option<&ServiceName>, &Target),
-        (issuers, open): (&[Issuer<'_>], bool),
-        world: &World<'_>,
-        findings: &mut Findings<'_>,
+        (name, service, target): (String, Option<&ServiceName>, &IstioPolicyTarget),
+        (issuers, open): (&[IstioIssuer<'_>], bool),
+        context: &ConversionContext<'_>,
+        findings: &mut ObjectFindings<'_>,
     ) -> Value {
-        let issuers: Vec<&Issuer<'_>> = issuers.iter().filter(|issuer| issuer.counts_in(target)).collect();
+        let issuers: Vec<&IstioIssuer<'_>> =
+            issuers.iter().filter(|issuer| issuer.applies_to(target)).collect();
         let names: Vec<&str> = issuers.iter().map(|issuer| issuer.name.as_str()).collect();
         let namespace = self.object.namespace;
-        let cluster = world.settings.cluster.clone().filter(|_| !self.denies);
-        let settings = Settings { cluster, ..world.settings.clone() };
-        let scope = Scope { denies: self.denies, service, namespace, issuers: &names, world, settings };
+        let cluster = context.settings.cluster.clone().filter(|_| !self.denies);
+        let settings = IstioSettings { cluster, ..context.settings.clone() };
+        let scope =
+            RuleContext { denies: self.denies, service, namespace, issuers: &names, context, settings };
         let rules = self.rules.iter().flat_map(|(path, value)| rule::rules(value, path, &scope, findings));
         let mut rules: Vec<Value> = rules.collect();
-        let asks = rules.iter().any(|rule| rule.pointer("/when/claims").is_some());
-        if asks && issuers.is_empty() {
-            let instead = "no RequestAuthentication in the files is for these services, and its issuer's tokens have the claims: add it";
-            findings.refuse("spec.rules", &Value::Null, instead);
+        let needs_claims = rules.iter().any(|rule| rule.pointer("/when/claims").is_some());
+        if needs_claims && issuers.is_empty() {
+            let advice = "no RequestAuthentication in the files is for these services, and its issuer's tokens have the claims: add it";
+            findings.refuse("spec.rules", &Value::Null, advice);
         }
         if open {
             rules.push(json!({ "action": "allow" }));
-            findings.note("spec.action", &json!("DENY"), OPEN);
+            findings.note("spec.action", &json!("DENY"), ALLOW_OTHERS_NOTE);
         }
-        let jwt: Vec<Value> = issuers.iter().filter(|_| asks).map(|issuer| issuer.value.clone()).collect();
+        let jwt: Vec<Value> =
+            issuers.iter().filter(|_| needs_claims).map(|issuer| issuer.value.clone()).collect();
         self.wrap(&name, &jwt, rules.into())
     }
 

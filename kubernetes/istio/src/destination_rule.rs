@@ -1,12 +1,12 @@
 //! DestinationRules: their limits and sessions belong to the rules of routes, their subsets are Services.
 
-use crate::document::Document;
-use crate::fields::{Fields, mistake};
-use crate::finding::{Finding, Findings};
-use crate::inventory::{Inventory, Labels};
-use crate::object::Object;
+use crate::document::ConvertedDocument;
+use crate::fields::{UnreadFields, validation_error};
+use crate::finding::{ConversionFinding, ObjectFindings};
+use crate::inventory::{LabelMap, ManifestInventory};
+use crate::object::ManifestObject;
 use causeway_model::ServiceName;
-use causeway_model::route::Rule;
+use causeway_model::route::RouteRule;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,30 +14,30 @@ use std::collections::{BTreeMap, BTreeSet};
 const MAX_LIMIT: u64 = 1_000_000;
 
 /// Fields of a route's rule: `circuitBreaker` and `sessionAffinity`.
-pub(crate) type Policy = Map<String, Value>;
+pub(crate) type TrafficPolicy = Map<String, Value>;
 
 /// What DestinationRules say, by the service that they are for.
 #[derive(Debug, Default)]
-pub(crate) struct Destinations(BTreeMap<ServiceName, Destination>);
+pub(crate) struct DestinationRules(BTreeMap<ServiceName, DestinationRule>);
 
 /// What the DestinationRule of a service says.
 #[derive(Debug)]
-struct Destination {
+struct DestinationRule {
     name: String,
-    policy: Policy,
-    subsets: BTreeMap<String, (Labels, Policy)>,
+    policy: TrafficPolicy,
+    subsets: BTreeMap<String, (LabelMap, TrafficPolicy)>,
 }
 
-impl Destinations {
+impl DestinationRules {
     /// Reads the DestinationRules among `objects`.
     pub(crate) fn read(
-        objects: &[Object<'_>],
-        inventory: &Inventory<'_>,
-        findings: &mut Vec<Finding>,
+        objects: &[ManifestObject<'_>],
+        inventory: &ManifestInventory<'_>,
+        findings: &mut Vec<ConversionFinding>,
     ) -> Self {
         let mut all = Self::default();
         for object in objects.iter().filter(|object| object.is("networking.istio.io", "DestinationRule")) {
-            let mut found = Findings::of(object);
+            let mut found = ObjectFindings::of(object);
             if let Some((host, destination)) = destination(object, inventory, &mut found) {
                 all.add(host, destination, object, &mut found);
             }
@@ -47,58 +47,64 @@ impl Destinations {
     }
 
     /// Of several for one service, Istio takes all subsets, and the policy of the first.
-    fn add(&mut self, host: ServiceName, new: Destination, object: &Object<'_>, findings: &mut Findings<'_>) {
+    fn add(
+        &mut self,
+        host: ServiceName,
+        new: DestinationRule,
+        object: &ManifestObject<'_>,
+        findings: &mut ObjectFindings<'_>,
+    ) {
         let Some(known) = self.0.get_mut(&host) else {
             self.0.insert(host, new);
             return;
         };
         if !new.policy.is_empty() {
             let value = &object.spec()["trafficPolicy"];
-            let instead =
+            let advice =
                 format!("{} is for the same service and comes first: write all of it there", known.name);
-            findings.leave_out("spec.trafficPolicy", value, instead);
+            findings.leave_out("spec.trafficPolicy", value, advice);
         }
         known.subsets.extend(new.subsets);
     }
 
     /// What the rules of routes that lead to `service`, or to a subset of it, have to say.
-    pub(crate) fn policy(&self, service: &ServiceName, subset: Option<&str>) -> Policy {
-        let Some(destination) = self.0.get(service) else { return Policy::new() };
+    pub(crate) fn policy(&self, service: &ServiceName, subset: Option<&str>) -> TrafficPolicy {
+        let Some(destination) = self.0.get(service) else { return TrafficPolicy::new() };
         let own = subset.and_then(|subset| destination.subsets.get(subset)).map(|(_, policy)| policy);
         own.unwrap_or(&destination.policy).clone()
     }
 
     /// The labels of a subset.
-    pub(crate) fn labels(&self, service: &ServiceName, subset: &str) -> Option<&Labels> {
+    pub(crate) fn labels(&self, service: &ServiceName, subset: &str) -> Option<&LabelMap> {
         self.0.get(service)?.subsets.get(subset).map(|(labels, _)| labels)
     }
 
     /// Routes for the services that none of `routed` is for.
-    pub(crate) fn documents(&self, routed: &BTreeSet<ServiceName>) -> Vec<Document> {
+    pub(crate) fn documents(&self, routed: &BTreeSet<ServiceName>) -> Vec<ConvertedDocument> {
         let alone = self.0.iter().filter(|(host, one)| !one.policy.is_empty() && !routed.contains(*host));
-        let document = |(host, destination): (&ServiceName, &Destination)| {
+        let document = |(host, destination): (&ServiceName, &DestinationRule)| {
             let spec = json!({ "parentRefs": [{ "name": host }], "rules": [destination.policy] });
-            Document::new("Route", &destination.name, host.namespace().as_str(), spec)
+            ConvertedDocument::new("Route", &destination.name, host.namespace().as_str(), spec)
         };
         alone.map(document).collect()
     }
 }
 
 fn destination(
-    object: &Object<'_>,
-    inventory: &Inventory<'_>,
-    findings: &mut Findings<'_>,
-) -> Option<(ServiceName, Destination)> {
-    let mut spec = Fields::new(object.spec(), "spec", findings);
+    object: &ManifestObject<'_>,
+    inventory: &ManifestInventory<'_>,
+    findings: &mut ObjectFindings<'_>,
+) -> Option<(ServiceName, DestinationRule)> {
+    let mut spec = UnreadFields::new(object.spec(), "spec", findings);
     let host = spec.text("host", findings).unwrap_or_default();
-    let service = inventory.named(host, object.namespace);
+    let service = inventory.resolve_host(host, object.namespace);
     let http2 =
         service.as_ref().and_then(|name| inventory.services.get(name)).is_some_and(|known| known.is_http2);
     let given = spec.fields("trafficPolicy", findings);
     let policy = given.map(|fields| traffic_policy(fields, http2, findings)).unwrap_or_default();
     let mut subsets = BTreeMap::new();
     for (path, subset) in spec.items("subsets", findings) {
-        let mut subset = Fields::new(subset, &path, findings);
+        let mut subset = UnreadFields::new(subset, &path, findings);
         let name = subset.text("name", findings).unwrap_or_default().to_owned();
         let labels = subset.take("labels").and_then(Value::as_object).cloned().unwrap_or_default();
         let mut own = policy.clone();
@@ -110,20 +116,24 @@ fn destination(
     }
     for name in ["exportTo", "workloadSelector"] {
         if let Some(value) = spec.take(name).filter(|value| **value != json!(["*"])) {
-            findings.leave_out(&spec.at(name), value, "routes are for all callers of the cluster");
+            findings.leave_out(&spec.path_of(name), value, "routes are for all callers of the cluster");
         }
     }
     spec.refuse_rest("there is no such field", findings);
     if service.is_none() && !(policy.is_empty() && subsets.is_empty()) {
-        let instead = "routes are for single services of the mesh: write a DestinationRule for each";
-        findings.refuse("spec.host", &Value::from(host), instead);
+        let advice = "routes are for single services of the mesh: write a DestinationRule for each";
+        findings.refuse("spec.host", &Value::from(host), advice);
     }
-    let destination = Destination { name: object.name.to_owned(), policy, subsets };
+    let destination = DestinationRule { name: object.name.to_owned(), policy, subsets };
     service.filter(|_| !findings.is_refused()).map(|service| (service, destination))
 }
 
-fn traffic_policy(mut fields: Fields<'_>, http2: bool, findings: &mut Findings<'_>) -> Policy {
-    let mut policy = Policy::new();
+fn traffic_policy(
+    mut fields: UnreadFields<'_>,
+    http2: bool,
+    findings: &mut ObjectFindings<'_>,
+) -> TrafficPolicy {
+    let mut policy = TrafficPolicy::new();
     if let Some(pool) = fields.fields("connectionPool", findings) {
         policy.extend(limits(pool, http2, findings).map(|limits| ("circuitBreaker".to_owned(), limits)));
     }
@@ -131,42 +141,42 @@ fn traffic_policy(mut fields: Fields<'_>, http2: bool, findings: &mut Findings<'
         policy.extend(affinity(balancer, findings).map(|session| ("sessionAffinity".to_owned(), session)));
     }
     if let Some(value) = fields.take("outlierDetection") {
-        let instead = "endpoints that refuse connections or do not answer are left alone without a setting; against responses with 5xx set \
+        let advice = "endpoints that refuse connections or do not answer are left alone without a setting; against responses with 5xx set \
                        circuitBreaker.consecutiveErrors of the route, which counts those of the whole service";
-        findings.leave_out(&fields.at("outlierDetection"), value, instead);
+        findings.leave_out(&fields.path_of("outlierDetection"), value, advice);
     }
     if let Some(mut tls) = fields.fields("tls", findings) {
         match tls.take("mode") {
             Some(Value::String(mode)) if mode == "ISTIO_MUTUAL" => {}
             Some(mode) if *mode == "DISABLE" => {
-                findings.note(&tls.at("mode"), mode, "the mesh always uses mutual TLS");
+                findings.note(&tls.path_of("mode"), mode, "the mesh always uses mutual TLS");
             }
             mode => {
-                let instead = "the mesh starts no TLS of its own to a server: let the application do so";
-                findings.leave_out(&tls.at("mode"), mode.unwrap_or(&Value::Null), instead);
+                let advice = "the mesh starts no TLS of its own to a server: let the application do so";
+                findings.leave_out(&tls.path_of("mode"), mode.unwrap_or(&Value::Null), advice);
             }
         }
-        tls.leave_rest("certificates of the mesh are issued by its gateways", findings);
+        tls.leave_out_rest("certificates of the mesh are issued by its gateways", findings);
     }
     for (name, path, value) in fields.rest() {
-        let instead = match name {
+        let advice = match name {
             "portLevelSettings" => "write a Route for the port (parentRefs[].port) with these settings",
             "retryBudget" => "set retry.budget in the rules of the route",
             _ => "there is no counterpart",
         };
-        findings.leave_out(&path, value, instead);
+        findings.leave_out(&path, value, advice);
     }
     policy
 }
 
 /// The limits of a connection pool as those of a circuit breaker. HTTP/1.1 has one request on a connection at a time.
-fn limits(mut pool: Fields<'_>, http2: bool, findings: &mut Findings<'_>) -> Option<Value> {
+fn limits(mut pool: UnreadFields<'_>, http2: bool, findings: &mut ObjectFindings<'_>) -> Option<Value> {
     let mut tcp = pool.fields("tcp", findings);
     let mut http = pool.fields("http", findings);
     let connections = limit(&mut tcp, "maxConnections", findings);
     let requests = limit(&mut http, "http2MaxRequests", findings);
     let pending = limit(&mut http, "http1MaxPendingRequests", findings);
-    for (name, path, value) in [tcp, http].into_iter().flatten().flat_map(Fields::rest) {
+    for (name, path, value) in [tcp, http].into_iter().flatten().flat_map(UnreadFields::rest) {
         match name {
             "connectTimeout" => {
                 findings.leave_out(
@@ -198,14 +208,18 @@ fn limits(mut pool: Fields<'_>, http2: bool, findings: &mut Findings<'_>) -> Opt
 }
 
 /// A limit that is one: 0 and what no route can say are none.
-fn limit(fields: &mut Option<Fields<'_>>, name: &str, findings: &mut Findings<'_>) -> Option<u64> {
+fn limit(
+    fields: &mut Option<UnreadFields<'_>>,
+    name: &str,
+    findings: &mut ObjectFindings<'_>,
+) -> Option<u64> {
     fields.as_mut()?.number(name, findings).filter(|number| (1..=MAX_LIMIT).contains(number))
 }
 
 /// What requests have in common that go to the same endpoint.
-fn affinity(mut balancer: Fields<'_>, findings: &mut Findings<'_>) -> Option<Value> {
+fn affinity(mut balancer: UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> Option<Value> {
     if let Some(simple) = balancer.take("simple") {
-        let path = balancer.at("simple");
+        let path = balancer.path_of("simple");
         match simple.as_str() {
             Some("LEAST_REQUEST" | "LEAST_CONN" | "UNSPECIFIED") => {}
             Some("ROUND_ROBIN" | "RANDOM") => {
@@ -215,22 +229,24 @@ fn affinity(mut balancer: Fields<'_>, findings: &mut Findings<'_>) -> Option<Val
         }
     }
     let hash = balancer.fields("consistentHash", findings);
-    balancer
-        .leave_rest("sidecars prefer the nearest endpoints; there is no setting for the shares", findings);
+    balancer.leave_out_rest(
+        "sidecars prefer the nearest endpoints; there is no setting for the shares",
+        findings,
+    );
     let mut hash = hash?;
     let session = if let Some(header) = hash.text("httpHeaderName", findings) {
         Some(json!({ "header": header }))
     } else if let Some(mut cookie) = hash.fields("httpCookie", findings) {
         let name = cookie.text("name", findings).unwrap_or_default();
-        cookie.leave_rest("the mesh sets no cookie: the application has to", findings);
+        cookie.leave_out_rest("the mesh sets no cookie: the application has to", findings);
         Some(json!({ "cookie": name }))
     } else {
         hash.flag("useSourceIp", findings).then(|| json!("source"))
     };
     let path = hash.path().to_owned();
-    hash.leave_rest("there is no counterpart", findings);
+    hash.leave_out_rest("there is no counterpart", findings);
     let session = session?;
-    if let Some(mistake) = mistake::<Rule>(&json!({ "sessionAffinity": session })) {
+    if let Some(mistake) = validation_error::<RouteRule>(&json!({ "sessionAffinity": session })) {
         findings.refuse(&path, &session, mistake);
     }
     Some(session)
@@ -239,16 +255,16 @@ fn affinity(mut balancer: Fields<'_>, findings: &mut Findings<'_>) -> Option<Val
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::finding::Effect;
-    use crate::{Settings, convert};
+    use crate::finding::FindingEffect;
+    use crate::{IstioSettings, convert};
 
     /// The rule that a DestinationRule with this policy becomes, and what is said of it.
-    fn converted(policy: &Value) -> (Value, Vec<(String, Effect)>) {
+    fn converted(policy: &Value) -> (Value, Vec<(String, FindingEffect)>) {
         let object = json!({
             "apiVersion": "networking.istio.io/v1", "kind": "DestinationRule", "metadata": { "name": "orders" },
             "spec": { "host": "orders", "trafficPolicy": policy },
         });
-        let conversion = convert(&[object], &Settings::default());
+        let conversion = convert(&[object], &IstioSettings::default());
         let rule = conversion.documents.first().map(|document| document.spec["rules"][0].clone());
         let said = conversion.findings.into_iter().map(|finding| (finding.path, finding.effect));
         (rule.unwrap_or_default(), said.collect())
@@ -274,7 +290,7 @@ mod tests {
         for (pool, expected) in rows {
             let (rule, said) = converted(&json!({ "connectionPool": pool }));
             assert_eq!((&rule["circuitBreaker"], said.len()), (&expected, 0), "{pool}");
-            assert_eq!(mistake::<Rule>(&rule), None);
+            assert_eq!(validation_error::<RouteRule>(&rule), None);
         }
         assert_eq!(
             converted(&json!({ "connectionPool": { "http": { "http1MaxPendingRequests": 1 } } })).0,
@@ -293,7 +309,7 @@ mod tests {
         let (rule, said) = session(json!({ "httpCookie": { "name": "user", "ttl": "0s" } }));
         assert_eq!(rule["sessionAffinity"], json!({ "cookie": "user" }));
         let ttl = "spec.trafficPolicy.loadBalancer.consistentHash.httpCookie.ttl".to_owned();
-        assert_eq!(said, [(ttl, Effect::LeftOut)]);
+        assert_eq!(said, [(ttl, FindingEffect::LeftOut)]);
     }
 
     #[test]
@@ -305,9 +321,12 @@ mod tests {
             "connectionPool": { "tcp": { "connectTimeout": "30ms", "maxConnections": 5 }, "http": { "maxRequestsPerConnection": 1 } },
         });
         let expected = [
-            ("spec.trafficPolicy.connectionPool.tcp.connectTimeout".to_owned(), Effect::LeftOut),
-            ("spec.trafficPolicy.connectionPool.http.maxRequestsPerConnection".to_owned(), Effect::Note),
-            ("spec.trafficPolicy.outlierDetection".to_owned(), Effect::LeftOut),
+            ("spec.trafficPolicy.connectionPool.tcp.connectTimeout".to_owned(), FindingEffect::LeftOut),
+            (
+                "spec.trafficPolicy.connectionPool.http.maxRequestsPerConnection".to_owned(),
+                FindingEffect::Note,
+            ),
+            ("spec.trafficPolicy.outlierDetection".to_owned(), FindingEffect::LeftOut),
         ];
         assert_eq!(converted(&policy).1, expected);
     }

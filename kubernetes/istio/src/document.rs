@@ -9,7 +9,7 @@ const MAX_NAME: usize = 63;
 
 /// A document.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Document {
+pub struct ConvertedDocument {
     /// `Route` or `AccessPolicy`.
     pub kind: &'static str,
     /// Its name in the namespace.
@@ -20,13 +20,13 @@ pub struct Document {
     pub spec: Value,
 }
 
-impl Document {
+impl ConvertedDocument {
     pub(crate) fn new(kind: &'static str, name: &str, namespace: &str, spec: Value) -> Self {
         Self { kind, name: label(name), namespace: namespace.to_owned(), spec }
     }
 
     /// The same for an object that is only about `service`: its name tells the two apart from those for other services.
-    pub(crate) fn of_service(kind: &'static str, name: &str, service: &ServiceName, spec: Value) -> Self {
+    pub(crate) fn for_service(kind: &'static str, name: &str, service: &ServiceName, spec: Value) -> Self {
         Self::new(kind, &format!("{name}-{}", service.service().as_str()), service.namespace().as_str(), spec)
     }
 
@@ -51,7 +51,7 @@ pub(crate) fn label(name: &str) -> String {
 }
 
 /// Gives documents of the same kind and name names of their own.
-pub(crate) fn rename_duplicates(documents: &mut [Document]) {
+pub(crate) fn rename_duplicates(documents: &mut [ConvertedDocument]) {
     let mut taken = BTreeSet::new();
     for document in documents {
         let (base, mut number) = (document.name.clone(), 1);

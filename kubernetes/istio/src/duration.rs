@@ -1,6 +1,6 @@
 //! Times as Istio writes them: `10s`, `1.500s`, `1h30m`, `250ms`.
 
-use causeway_model::route::Span;
+use causeway_model::route::RouteDuration;
 
 /// The units and their nanoseconds.
 const UNITS: [(&str, u64); 6] = [
@@ -14,15 +14,15 @@ const UNITS: [(&str, u64); 6] = [
 
 /// What a time says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Time {
+pub(crate) enum IstioDuration {
     /// Zero, which stands for no limit.
     None,
     /// This long.
-    Span(Span),
+    Span(RouteDuration),
 }
 
 /// `text` as a time of whole milliseconds up to a day; nothing if it is no such time.
-pub(crate) fn time(text: &str) -> Option<Time> {
+pub(crate) fn parse_duration(text: &str) -> Option<IstioDuration> {
     let (mut rest, mut total) = (text, 0_u64);
     while !rest.is_empty() {
         let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
@@ -32,9 +32,9 @@ pub(crate) fn time(text: &str) -> Option<Time> {
         rest = after;
     }
     match total {
-        0 => (!text.is_empty()).then_some(Time::None),
+        0 => (!text.is_empty()).then_some(IstioDuration::None),
         _ if !total.is_multiple_of(1_000_000) => None,
-        _ => format!("{}ms", total / 1_000_000).parse().ok().map(Time::Span),
+        _ => format!("{}ms", total / 1_000_000).parse().ok().map(IstioDuration::Span),
     }
 }
 
@@ -68,13 +68,16 @@ mod tests {
             ("24h", "24h"),
         ];
         for (text, expected) in rows {
-            assert_eq!(time(text), Some(Time::Span(expected.parse().unwrap())), "{text}");
+            assert_eq!(parse_duration(text), Some(IstioDuration::Span(expected.parse().unwrap())), "{text}");
         }
-        assert_eq!((time("0s"), time("0.000s")), (Some(Time::None), Some(Time::None)));
+        assert_eq!(
+            (parse_duration("0s"), parse_duration("0.000s")),
+            (Some(IstioDuration::None), Some(IstioDuration::None))
+        );
         for bad in
             ["", "10", "s", "1d", "1.2.3s", ".5s", "-1s", "25h", "1us", "99999999999999999999s", "1 s", "ä"]
         {
-            assert_eq!(time(bad), None, "{bad}");
+            assert_eq!(parse_duration(bad), None, "{bad}");
         }
     }
 }

@@ -1,18 +1,18 @@
 //! Reads mappings so that no field is overlooked: what nobody asked for is left at the end.
 
-use crate::finding::Findings;
+use crate::finding::ObjectFindings;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// The fields of a mapping that were not read yet.
-pub(crate) struct Fields<'a> {
+pub(crate) struct UnreadFields<'a> {
     path: String,
     left: Vec<(&'a str, &'a Value)>,
 }
 
-impl<'a> Fields<'a> {
+impl<'a> UnreadFields<'a> {
     /// Those of `value`, which stands at `path`. What is `null` is not there.
-    pub(crate) fn new(value: &'a Value, path: &str, findings: &mut Findings<'_>) -> Self {
+    pub(crate) fn new(value: &'a Value, path: &str, findings: &mut ObjectFindings<'_>) -> Self {
         if !value.is_object() && !value.is_null() {
             findings.refuse(path, value, "this has to be a mapping");
         }
@@ -22,7 +22,7 @@ impl<'a> Fields<'a> {
     }
 
     /// The path of the field `name`.
-    pub(crate) fn at(&self, name: &str) -> String {
+    pub(crate) fn path_of(&self, name: &str) -> String {
         format!("{}.{name}", self.path)
     }
 
@@ -31,52 +31,56 @@ impl<'a> Fields<'a> {
     }
 
     pub(crate) fn take(&mut self, name: &str) -> Option<&'a Value> {
-        let place = self.left.iter().position(|(left, _)| *left == name)?;
-        Some(self.left.remove(place).1)
+        let index = self.left.iter().position(|(left, _)| *left == name)?;
+        Some(self.left.remove(index).1)
     }
 
     fn read<T>(
         &mut self,
         name: &str,
         (what, read): (&str, impl FnOnce(&'a Value) -> Option<T>),
-        findings: &mut Findings<'_>,
+        findings: &mut ObjectFindings<'_>,
     ) -> Option<T> {
         let value = self.take(name)?;
         let found = read(value);
         if found.is_none() {
-            findings.refuse(&self.at(name), value, format!("this has to be {what}"));
+            findings.refuse(&self.path_of(name), value, format!("this has to be {what}"));
         }
         found
     }
 
-    pub(crate) fn text(&mut self, name: &str, findings: &mut Findings<'_>) -> Option<&'a str> {
+    pub(crate) fn text(&mut self, name: &str, findings: &mut ObjectFindings<'_>) -> Option<&'a str> {
         self.read(name, ("text", Value::as_str), findings)
     }
 
-    pub(crate) fn number(&mut self, name: &str, findings: &mut Findings<'_>) -> Option<u64> {
+    pub(crate) fn number(&mut self, name: &str, findings: &mut ObjectFindings<'_>) -> Option<u64> {
         self.read(name, ("a number", Value::as_u64), findings)
     }
 
-    pub(crate) fn flag(&mut self, name: &str, findings: &mut Findings<'_>) -> bool {
+    pub(crate) fn flag(&mut self, name: &str, findings: &mut ObjectFindings<'_>) -> bool {
         self.read(name, ("true or false", Value::as_bool), findings).unwrap_or_default()
     }
 
     /// A list of texts; an empty one is as good as none.
-    pub(crate) fn texts(&mut self, name: &str, findings: &mut Findings<'_>) -> Option<Vec<&'a str>> {
+    pub(crate) fn texts(&mut self, name: &str, findings: &mut ObjectFindings<'_>) -> Option<Vec<&'a str>> {
         let texts = |value: &'a Value| value.as_array()?.iter().map(Value::as_str).collect();
         self.read(name, ("a list of texts", texts), findings).filter(|texts: &Vec<&str>| !texts.is_empty())
     }
 
     /// The items of a list, each with its path.
-    pub(crate) fn items(&mut self, name: &str, findings: &mut Findings<'_>) -> Vec<(String, &'a Value)> {
-        let path = self.at(name);
+    pub(crate) fn items(
+        &mut self,
+        name: &str,
+        findings: &mut ObjectFindings<'_>,
+    ) -> Vec<(String, &'a Value)> {
+        let path = self.path_of(name);
         let items = self.read(name, ("a list", Value::as_array), findings).into_iter().flatten();
         items.enumerate().map(|(index, item)| (format!("{path}[{index}]"), item)).collect()
     }
 
     /// The fields of a mapping; none if it is not there.
-    pub(crate) fn fields(&mut self, name: &str, findings: &mut Findings<'_>) -> Option<Self> {
-        let path = self.at(name);
+    pub(crate) fn fields(&mut self, name: &str, findings: &mut ObjectFindings<'_>) -> Option<Self> {
+        let path = self.path_of(name);
         self.take(name).map(|value| Self::new(value, &path, findings))
     }
 
@@ -87,21 +91,21 @@ impl<'a> Fields<'a> {
     }
 
     /// Refuses the object if anything was not read.
-    pub(crate) fn refuse_rest(self, instead: &str, findings: &mut Findings<'_>) {
+    pub(crate) fn refuse_rest(self, advice: &str, findings: &mut ObjectFindings<'_>) {
         for (_, path, value) in self.rest() {
-            findings.refuse(&path, value, instead);
+            findings.refuse(&path, value, advice);
         }
     }
 
     /// Leaves out what was not read.
-    pub(crate) fn leave_rest(self, instead: &str, findings: &mut Findings<'_>) {
+    pub(crate) fn leave_out_rest(self, advice: &str, findings: &mut ObjectFindings<'_>) {
         for (_, path, value) in self.rest() {
-            findings.leave_out(&path, value, instead);
+            findings.leave_out(&path, value, advice);
         }
     }
 }
 
 /// What is wrong with `made` as a `T`, if anything.
-pub(crate) fn mistake<T: DeserializeOwned>(made: &Value) -> Option<String> {
-    serde_json::from_value::<T>(made.clone()).err().map(|error| error.to_string())
+pub(crate) fn validation_error<T: DeserializeOwned>(value: &Value) -> Option<String> {
+    serde_json::from_value::<T>(value.clone()).err().map(|error| error.to_string())
 }

@@ -1,6 +1,6 @@
 //! What is to be said of objects that were not converted completely.
 
-use crate::object::{Object, Place};
+use crate::object::{ManifestObject, ObjectLocation};
 use serde_json::Value;
 use std::fmt;
 
@@ -9,7 +9,7 @@ const MAX_VALUE: usize = 128;
 
 /// What a finding means for its object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Effect {
+pub enum FindingEffect {
     /// Nothing was made of the object.
     Refused,
     /// The rest of the object was converted.
@@ -18,7 +18,7 @@ pub enum Effect {
     Note,
 }
 
-impl fmt::Display for Effect {
+impl fmt::Display for FindingEffect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Refused => "not converted",
@@ -30,9 +30,9 @@ impl fmt::Display for Effect {
 
 /// Something about a field. Shown as `KIND NAMESPACE/NAME: PATH VALUE: EFFECT: INSTEAD`.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Finding {
+pub struct ConversionFinding {
     /// Where the object stands.
-    pub place: Place,
+    pub location: ObjectLocation,
     /// The kind of the object.
     pub kind: String,
     /// The object, as NAMESPACE/NAME.
@@ -42,60 +42,60 @@ pub struct Finding {
     /// What stands there.
     pub value: Value,
     /// What it means.
-    pub effect: Effect,
+    pub effect: FindingEffect,
     /// Why, and what to do instead.
-    pub instead: String,
+    pub advice: String,
 }
 
-impl fmt::Display for Finding {
+impl fmt::Display for ConversionFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let value = self.value.to_string();
         let shown: String = value.chars().take(MAX_VALUE).collect();
         let more = if shown.len() < value.len() { "…" } else { "" };
         write!(f, "{} {}: {} {shown}{more}: ", self.kind, self.name, self.path)?;
-        write!(f, "{}: {}", self.effect, self.instead)
+        write!(f, "{}: {}", self.effect, self.advice)
     }
 }
 
 /// The findings of one object.
-pub(crate) struct Findings<'a> {
-    object: &'a Object<'a>,
-    pub(crate) list: Vec<Finding>,
+pub(crate) struct ObjectFindings<'a> {
+    object: &'a ManifestObject<'a>,
+    pub(crate) list: Vec<ConversionFinding>,
 }
 
-impl<'a> Findings<'a> {
-    pub(crate) fn of(object: &'a Object<'a>) -> Self {
+impl<'a> ObjectFindings<'a> {
+    pub(crate) fn of(object: &'a ManifestObject<'a>) -> Self {
         Self { object, list: Vec::new() }
     }
 
     /// The object cannot be converted because of `value` at `path`.
-    pub(crate) fn refuse(&mut self, path: &str, value: &Value, instead: impl Into<String>) {
-        self.add(Effect::Refused, path, value, instead.into());
+    pub(crate) fn refuse(&mut self, path: &str, value: &Value, advice: impl Into<String>) {
+        self.add(FindingEffect::Refused, path, value, advice.into());
     }
 
     /// `value` at `path` has no counterpart, and the rest goes without it.
-    pub(crate) fn leave_out(&mut self, path: &str, value: &Value, instead: impl Into<String>) {
-        self.add(Effect::LeftOut, path, value, instead.into());
+    pub(crate) fn leave_out(&mut self, path: &str, value: &Value, advice: impl Into<String>) {
+        self.add(FindingEffect::LeftOut, path, value, advice.into());
     }
 
     pub(crate) fn note(&mut self, path: &str, value: &Value, text: impl Into<String>) {
-        self.add(Effect::Note, path, value, text.into());
+        self.add(FindingEffect::Note, path, value, text.into());
     }
 
-    fn add(&mut self, effect: Effect, path: &str, value: &Value, instead: String) {
-        self.list.push(Finding {
-            place: self.object.place,
+    fn add(&mut self, effect: FindingEffect, path: &str, value: &Value, advice: String) {
+        self.list.push(ConversionFinding {
+            location: self.object.location,
             kind: self.object.kind.to_owned(),
             name: format!("{}/{}", self.object.namespace, self.object.name),
             path: path.to_owned(),
             value: value.clone(),
             effect,
-            instead,
+            advice,
         });
     }
 
     /// Whether nothing may be made of the object.
     pub(crate) fn is_refused(&self) -> bool {
-        self.list.iter().any(|finding| finding.effect == Effect::Refused)
+        self.list.iter().any(|finding| finding.effect == FindingEffect::Refused)
     }
 }

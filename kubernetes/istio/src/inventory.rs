@@ -1,15 +1,15 @@
 //! What the manifests tell of the cluster: its Services, and the pods of its workloads.
 
-use crate::object::Object;
+use crate::object::ManifestObject;
 use causeway_model::ServiceName;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) type Labels = Map<String, Value>;
+pub(crate) type LabelMap = Map<String, Value>;
 
 /// How many pods of a Service have some labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Share {
+pub(crate) enum LabelCoverage {
     All,
     None,
     /// Some have, or the manifests do not tell.
@@ -18,8 +18,8 @@ pub(crate) enum Share {
 
 /// A Service of Kubernetes.
 #[derive(Debug)]
-pub(crate) struct Service<'a> {
-    pub(crate) selector: Option<&'a Labels>,
+pub(crate) struct InventoryService<'a> {
+    pub(crate) selector: Option<&'a LabelMap>,
     /// Its ports: the number, and where it leads. Clients of a headless Service name the port of the pods.
     ports: Vec<(Option<u16>, &'a Value)>,
     /// Whether every port is said to speak HTTP/2.
@@ -28,23 +28,23 @@ pub(crate) struct Service<'a> {
 
 /// The pods that a workload makes.
 #[derive(Debug)]
-struct Pods<'a> {
+struct InventoryPods<'a> {
     namespace: &'a str,
-    labels: &'a Labels,
+    labels: &'a LabelMap,
     spec: &'a Value,
 }
 
 /// What the manifests tell of the cluster.
 #[derive(Debug, Default)]
-pub(crate) struct Inventory<'a> {
-    pub(crate) services: BTreeMap<ServiceName, Service<'a>>,
-    pods: Vec<Pods<'a>>,
+pub(crate) struct ManifestInventory<'a> {
+    pub(crate) services: BTreeMap<ServiceName, InventoryService<'a>>,
+    pods: Vec<InventoryPods<'a>>,
     /// The hosts of ServiceEntries.
     external: BTreeSet<&'a str>,
 }
 
-impl<'a> Inventory<'a> {
-    pub(crate) fn new(objects: &[Object<'a>]) -> Self {
+impl<'a> ManifestInventory<'a> {
+    pub(crate) fn new(objects: &[ManifestObject<'a>]) -> Self {
         let mut inventory = Self::default();
         for object in objects {
             match object.kind {
@@ -64,7 +64,7 @@ impl<'a> Inventory<'a> {
     }
 
     /// The service that `host` names in an object of `namespace`: `orders`, `orders.shop`, `orders.shop.svc.cluster.local`.
-    pub(crate) fn named(&self, host: &str, namespace: &str) -> Option<ServiceName> {
+    pub(crate) fn resolve_host(&self, host: &str, namespace: &str) -> Option<ServiceName> {
         if self.external.contains(host) {
             return None;
         }
@@ -79,7 +79,7 @@ impl<'a> Inventory<'a> {
     }
 
     /// The Service that selects the pods of `service` with `labels`, and no others.
-    pub(crate) fn subset(&self, service: &ServiceName, labels: &Labels) -> Option<&ServiceName> {
+    pub(crate) fn subset(&self, service: &ServiceName, labels: &LabelMap) -> Option<&ServiceName> {
         let mut wanted = self.services.get(service)?.selector?.clone();
         wanted.extend(labels.clone());
         let mut found = self.services.iter().filter(|(name, _)| name.namespace() == service.namespace());
@@ -87,35 +87,44 @@ impl<'a> Inventory<'a> {
     }
 
     /// How many pods of `service` have `labels`.
-    pub(crate) fn share(&self, name: &ServiceName, service: &Service<'_>, labels: &Labels) -> Share {
-        let Some(selector) = service.selector else { return Share::None };
-        if has(selector, labels) {
-            return Share::All;
+    pub(crate) fn coverage(
+        &self,
+        name: &ServiceName,
+        service: &InventoryService<'_>,
+        labels: &LabelMap,
+    ) -> LabelCoverage {
+        let Some(selector) = service.selector else { return LabelCoverage::None };
+        if has_labels(selector, labels) {
+            return LabelCoverage::All;
         }
         if labels.iter().any(|(key, value)| selector.get(key).is_some_and(|other| other != value)) {
-            return Share::None;
+            return LabelCoverage::None;
         }
-        let own: Vec<&Pods<'_>> = self.pods_of(name, selector).collect();
-        let count = own.iter().filter(|pods| has(pods.labels, labels)).count();
+        let own: Vec<&InventoryPods<'_>> = self.pods_of(name, selector).collect();
+        let count = own.iter().filter(|pods| has_labels(pods.labels, labels)).count();
         match count {
-            _ if own.is_empty() => Share::Unclear,
-            0 => Share::None,
-            _ if count == own.len() => Share::All,
-            _ => Share::Unclear,
+            _ if own.is_empty() => LabelCoverage::Unclear,
+            0 => LabelCoverage::None,
+            _ if count == own.len() => LabelCoverage::All,
+            _ => LabelCoverage::Unclear,
         }
     }
 
-    fn pods_of<'s>(&'s self, name: &ServiceName, selector: &'s Labels) -> impl Iterator<Item = &'s Pods<'a>> {
+    fn pods_of<'s>(
+        &'s self,
+        name: &ServiceName,
+        selector: &'s LabelMap,
+    ) -> impl Iterator<Item = &'s InventoryPods<'a>> {
         let namespace = name.namespace().as_str().to_owned();
-        self.pods.iter().filter(move |pods| pods.namespace == namespace && has(pods.labels, selector))
+        self.pods.iter().filter(move |pods| pods.namespace == namespace && has_labels(pods.labels, selector))
     }
 
     /// The ports of `service` that lead to `target`, a port of its pods; nothing if that cannot be told.
     pub(crate) fn ports_to(&self, name: &ServiceName, target: u16) -> Option<Vec<u16>> {
         let service = self.services.get(name)?;
         let mut found = Vec::new();
-        for (port, leads_to) in &service.ports {
-            if self.target(name, service, leads_to)? == target {
+        for (port, target_port) in &service.ports {
+            if self.target(name, service, target_port)? == target {
                 found.push(port.unwrap_or(target));
             }
         }
@@ -125,16 +134,17 @@ impl<'a> Inventory<'a> {
     /// The ports of `service`, if they are known.
     pub(crate) fn ports(&self, name: &ServiceName) -> Option<Vec<u16>> {
         let service = self.services.get(name)?;
-        let number =
-            |(port, leads_to): &(Option<u16>, &Value)| port.or_else(|| self.target(name, service, leads_to));
+        let number = |(port, target_port): &(Option<u16>, &Value)| {
+            port.or_else(|| self.target(name, service, target_port))
+        };
         service.ports.iter().map(number).collect()
     }
 
     /// The port of the pods that `leads_to` says, by its number or name.
-    fn target(&self, name: &ServiceName, service: &Service<'_>, leads_to: &Value) -> Option<u16> {
-        let number = match leads_to {
+    fn target(&self, name: &ServiceName, service: &InventoryService<'_>, target_port: &Value) -> Option<u16> {
+        let number = match target_port {
             Value::String(text) => {
-                self.pods_of(name, service.selector?).find_map(|pods| called(pods.spec, text))?
+                self.pods_of(name, service.selector?).find_map(|pods| named_port(pods.spec, text))?
             }
             number => number.as_u64()?,
         };
@@ -142,17 +152,17 @@ impl<'a> Inventory<'a> {
     }
 
     /// The services of `namespace`.
-    pub(crate) fn of_namespace(&self, namespace: &str) -> impl Iterator<Item = &ServiceName> {
+    pub(crate) fn services_in(&self, namespace: &str) -> impl Iterator<Item = &ServiceName> {
         self.services.keys().filter(move |name| name.namespace().as_str() == namespace)
     }
 }
 
 /// Whether `labels` has all of `wanted`.
-fn has(labels: &Labels, wanted: &Labels) -> bool {
+fn has_labels(labels: &LabelMap, wanted: &LabelMap) -> bool {
     wanted.iter().all(|(key, value)| labels.get(key) == Some(value))
 }
 
-fn service(spec: &Value) -> Service<'_> {
+fn service(spec: &Value) -> InventoryService<'_> {
     let ports = || spec.get("ports").and_then(Value::as_array).into_iter().flatten();
     let headless = spec.get("clusterIP").is_some_and(|address| address == "None");
     let numbers = ports().filter_map(|port| {
@@ -161,7 +171,7 @@ fn service(spec: &Value) -> Service<'_> {
         Some((u16::try_from(number.as_u64()?).ok().filter(|_| !headless), target))
     });
     let selector = spec.get("selector").and_then(Value::as_object).filter(|selector| !selector.is_empty());
-    Service {
+    InventoryService {
         selector,
         ports: numbers.collect(),
         is_http2: ports().next().is_some() && ports().all(is_http2),
@@ -174,15 +184,15 @@ fn is_http2(port: &Value) -> bool {
     matches!(text("appProtocol").or(name), Some("grpc" | "http2" | "h2c" | "kubernetes.io/h2c"))
 }
 
-fn pods<'a>(object: &Object<'a>) -> Option<Pods<'a>> {
+fn pods<'a>(object: &ManifestObject<'a>) -> Option<InventoryPods<'a>> {
     let template =
         if object.kind == "Pod" { object.value } else { object.value.pointer("/spec/template")? };
     let labels = template.pointer("/metadata/labels")?.as_object()?;
-    Some(Pods { namespace: object.namespace, labels, spec: template.get("spec")? })
+    Some(InventoryPods { namespace: object.namespace, labels, spec: template.get("spec")? })
 }
 
 /// The number of the port that a container of a pod calls `name`.
-fn called(spec: &Value, name: &str) -> Option<u64> {
+fn named_port(spec: &Value, name: &str) -> Option<u64> {
     let containers = spec.get("containers")?.as_array()?.iter();
     let mut ports = containers.filter_map(|container| container.get("ports")?.as_array()).flatten();
     ports.find(|port| port.get("name").and_then(Value::as_str) == Some(name))?.get("containerPort")?.as_u64()
@@ -231,7 +241,7 @@ mod tests {
     #[test]
     fn hosts_name_services_in_each_form() {
         let manifests = manifests();
-        let inventory = Inventory::new(&objects(&manifests, "default"));
+        let inventory = ManifestInventory::new(&objects(&manifests, "default"));
         let rows = [
             ("orders", Some("orders.shop")),
             ("orders.bank", Some("orders.bank")),
@@ -245,25 +255,25 @@ mod tests {
             ("", None),
         ];
         for (host, expected) in rows {
-            let named = inventory.named(host, "shop").map(|name| name.to_string());
-            assert_eq!(named.as_deref(), expected, "{host}");
+            let resolve_host = inventory.resolve_host(host, "shop").map(|name| name.to_string());
+            assert_eq!(resolve_host.as_deref(), expected, "{host}");
         }
     }
 
     #[test]
     fn selectors_tell_which_pods_are_meant() {
         let manifests = manifests();
-        let inventory = Inventory::new(&objects(&manifests, "default"));
+        let inventory = ManifestInventory::new(&objects(&manifests, "default"));
         let share = |service: &str, labels: Value| {
             let name = service.parse().unwrap();
-            inventory.share(&name, &inventory.services[&name], labels.as_object().unwrap())
+            inventory.coverage(&name, &inventory.services[&name], labels.as_object().unwrap())
         };
-        assert_eq!(share("orders.shop", json!({ "app": "orders" })), Share::All);
-        assert_eq!(share("orders.shop", json!({ "app": "pay" })), Share::None);
+        assert_eq!(share("orders.shop", json!({ "app": "orders" })), LabelCoverage::All);
+        assert_eq!(share("orders.shop", json!({ "app": "pay" })), LabelCoverage::None);
         // the pods of the Deployment say so
-        assert_eq!(share("orders.shop", json!({ "version": "v1" })), Share::All);
-        assert_eq!(share("orders.shop", json!({ "version": "v2" })), Share::None);
-        assert_eq!(share("pay.shop", json!({ "version": "v1" })), Share::Unclear);
+        assert_eq!(share("orders.shop", json!({ "version": "v1" })), LabelCoverage::All);
+        assert_eq!(share("orders.shop", json!({ "version": "v2" })), LabelCoverage::None);
+        assert_eq!(share("pay.shop", json!({ "version": "v1" })), LabelCoverage::Unclear);
 
         let orders = "orders.shop".parse().unwrap();
         let subset = |version: &str| {
@@ -276,7 +286,7 @@ mod tests {
     #[test]
     fn ports_of_pods_are_found_by_number_and_name() {
         let manifests = manifests();
-        let inventory = Inventory::new(&objects(&manifests, "default"));
+        let inventory = ManifestInventory::new(&objects(&manifests, "default"));
         let ports = |service: &str, target| inventory.ports_to(&service.parse().unwrap(), target);
         assert_eq!(ports("orders.shop", 8080), Some(vec![80, 82]));
         assert_eq!(ports("orders.shop", 80), Some(vec![]));

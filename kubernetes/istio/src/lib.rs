@@ -17,20 +17,20 @@ mod inventory;
 mod object;
 mod virtual_service;
 
-pub use document::Document;
-pub use finding::{Effect, Finding};
-pub use object::Place;
+pub use document::ConvertedDocument;
+pub use finding::{ConversionFinding, FindingEffect};
+pub use object::ObjectLocation;
 
-use destination_rule::Destinations;
-use finding::Findings;
-use inventory::Inventory;
-use object::{Object, objects};
+use destination_rule::DestinationRules;
+use finding::ObjectFindings;
+use inventory::ManifestInventory;
+use object::{ManifestObject, objects};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// What the manifests do not say.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
+pub struct IstioSettings {
     /// The namespace of objects that do not say one.
     pub namespace: String,
     /// The namespace whose policies Istio applies to the whole mesh (`meshConfig.rootNamespace`).
@@ -42,7 +42,7 @@ pub struct Settings {
     pub cluster: Option<String>,
 }
 
-impl Default for Settings {
+impl Default for IstioSettings {
     fn default() -> Self {
         Self {
             namespace: "default".to_owned(),
@@ -57,56 +57,56 @@ impl Default for Settings {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Conversion {
     /// The documents, in the order of the objects that they were made of.
-    pub documents: Vec<Document>,
+    pub documents: Vec<ConvertedDocument>,
     /// What is to be said of the objects, in their order.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<ConversionFinding>,
     /// How many objects there are of the kinds that are converted.
     pub objects: usize,
 }
 
 /// What all objects are converted by.
-struct World<'a> {
-    settings: &'a Settings,
-    inventory: Inventory<'a>,
-    destinations: Destinations,
+struct ConversionContext<'a> {
+    settings: &'a IstioSettings,
+    inventory: ManifestInventory<'a>,
+    destinations: DestinationRules,
 }
 
 /// Converts the objects of Istio among `manifests`. Services and workloads among them tell what a selector or a subset means; other objects
 /// of Kubernetes are not looked at.
-pub fn convert(manifests: &[Value], settings: &Settings) -> Conversion {
+pub fn convert(manifests: &[Value], settings: &IstioSettings) -> Conversion {
     let all = objects(manifests, &settings.namespace);
-    let inventory = Inventory::new(&all);
+    let inventory = ManifestInventory::new(&all);
     let mut findings = Vec::new();
-    let destinations = Destinations::read(&all, &inventory, &mut findings);
-    let world = World { settings, inventory, destinations };
+    let destinations = DestinationRules::read(&all, &inventory, &mut findings);
+    let context = ConversionContext { settings, inventory, destinations };
 
     let mut documents = Vec::new();
     let mut routed = BTreeSet::new();
     for object in all.iter().filter(|object| object.is("networking.istio.io", "VirtualService")) {
-        let mut found = Findings::of(object);
-        documents.extend(virtual_service::convert(object, &world, &mut routed, &mut found));
+        let mut found = ObjectFindings::of(object);
+        documents.extend(virtual_service::convert(object, &context, &mut routed, &mut found));
         findings.extend(found.list);
     }
-    documents.extend(world.destinations.documents(&routed));
-    documents.extend(authorization_policy::convert(&all, &world, &mut findings));
-    findings.extend(all.iter().filter_map(other));
+    documents.extend(context.destinations.documents(&routed));
+    documents.extend(authorization_policy::convert(&all, &context, &mut findings));
+    findings.extend(all.iter().filter_map(unsupported_kind));
     document::rename_duplicates(&mut documents);
-    findings.sort_by_key(|finding| finding.place);
+    findings.sort_by_key(|finding| finding.location);
     let objects = all.iter().filter(|object| is_converted(object)).count();
     Conversion { documents, findings, objects }
 }
 
-fn is_converted(object: &Object<'_>) -> bool {
+fn is_converted(object: &ManifestObject<'_>) -> bool {
     matches!(object.kind, "VirtualService" | "DestinationRule" | "AuthorizationPolicy")
         && object.group().ends_with("istio.io")
 }
 
 /// What is to be said of an object of Istio of a kind that is not converted.
-fn other(object: &Object<'_>) -> Option<Finding> {
+fn unsupported_kind(object: &ManifestObject<'_>) -> Option<ConversionFinding> {
     if is_converted(object) || !object.group().ends_with("istio.io") {
         return None;
     }
-    let instead = match object.kind {
+    let advice = match object.kind {
         // authorization_policy.rs reads it
         "RequestAuthentication" => return None,
         "PeerAuthentication" => {
@@ -119,8 +119,8 @@ fn other(object: &Object<'_>) -> Option<Finding> {
         "Sidecar" => "sidecars are told only of the services that they use, which needs no object",
         _ => "there is no counterpart",
     };
-    let mut findings = Findings::of(object);
-    findings.refuse("kind", &Value::from(object.kind), instead);
+    let mut findings = ObjectFindings::of(object);
+    findings.refuse("kind", &Value::from(object.kind), advice);
     findings.list.pop()
 }
 

@@ -4,14 +4,14 @@ use serde_json::Value;
 
 /// Where an object stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct ObjectLocation {
     /// The place of its manifest, counted from 0.
     pub manifest: usize,
     /// Its place among the `items` of a manifest that is a list.
     pub item: Option<usize>,
 }
 
-impl Place {
+impl ObjectLocation {
     /// `path` of the object as a path of its manifest.
     pub fn path(self, path: &str) -> String {
         match self.item {
@@ -24,19 +24,19 @@ impl Place {
 
 /// An object of Kubernetes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Object<'a> {
-    pub(crate) place: Place,
+pub(crate) struct ManifestObject<'a> {
+    pub(crate) location: ObjectLocation,
     pub(crate) kind: &'a str,
     pub(crate) name: &'a str,
     pub(crate) namespace: &'a str,
     pub(crate) value: &'a Value,
 }
 
-impl<'a> Object<'a> {
-    fn new(place: Place, value: &'a Value, namespace: &'a str) -> Self {
+impl<'a> ManifestObject<'a> {
+    fn new(location: ObjectLocation, value: &'a Value, namespace: &'a str) -> Self {
         let text = |pointer: &str| value.pointer(pointer).and_then(Value::as_str);
         Self {
-            place,
+            location,
             kind: text("/kind").unwrap_or_default(),
             name: text("/metadata/name").unwrap_or_default(),
             namespace: text("/metadata/namespace").unwrap_or(namespace),
@@ -60,17 +60,16 @@ impl<'a> Object<'a> {
 }
 
 /// All objects in `manifests`. Those that say no namespace are in `namespace`.
-pub(crate) fn objects<'a>(manifests: &'a [Value], namespace: &'a str) -> Vec<Object<'a>> {
+pub(crate) fn objects<'a>(manifests: &'a [Value], namespace: &'a str) -> Vec<ManifestObject<'a>> {
     let mut found = Vec::new();
     for (manifest, value) in manifests.iter().enumerate() {
         match value.get("items").and_then(Value::as_array) {
-            Some(items) => found.extend(
-                items
-                    .iter()
-                    .enumerate()
-                    .map(|(item, value)| Object::new(Place { manifest, item: Some(item) }, value, namespace)),
-            ),
-            None => found.push(Object::new(Place { manifest, item: None }, value, namespace)),
+            Some(items) => found.extend(items.iter().enumerate().map(|(item, value)| {
+                ManifestObject::new(ObjectLocation { manifest, item: Some(item) }, value, namespace)
+            })),
+            None => {
+                found.push(ManifestObject::new(ObjectLocation { manifest, item: None }, value, namespace))
+            }
         }
     }
     found

@@ -19,7 +19,7 @@ fn documents_have_the_names_of_their_objects() {
         (virtual_service("a.b", "shop", "web.shop"), "a-b.shop"),
     ];
     let manifests = rows.each_ref().map(|(manifest, _)| manifest.clone());
-    let conversion = convert(&manifests, &Settings::default());
+    let conversion = convert(&manifests, &IstioSettings::default());
     assert_eq!((conversion.objects, conversion.findings.len()), (3, 0));
     for (document, (_, name)) in conversion.documents.iter().zip(rows) {
         assert_eq!(document.to_document()["metadata"], json!({ "name": name }));
@@ -33,15 +33,15 @@ fn documents_have_the_names_of_their_objects() {
 fn a_list_is_its_items() {
     let items = [virtual_service("a", "shop", "a"), virtual_service("b", "shop", "www.b.org")];
     let list = json!({ "apiVersion": "v1", "kind": "List", "items": items });
-    let conversion = convert(&[json!({ "kind": "ConfigMap" }), list], &Settings::default());
+    let conversion = convert(&[json!({ "kind": "ConfigMap" }), list], &IstioSettings::default());
     assert_eq!((conversion.documents.len(), conversion.objects), (1, 2));
     let finding = &conversion.findings[0];
-    assert_eq!(finding.place.path(&finding.path), "items[1].spec.hosts[0]");
+    assert_eq!(finding.location.path(&finding.path), "items[1].spec.hosts[0]");
     assert!(
         finding.to_string().starts_with("VirtualService shop/b: spec.hosts[0] \"www.b.org\": left out: "),
         "{finding}"
     );
-    assert_eq!(conversion.findings.last().map(|finding| finding.effect), Some(Effect::Refused));
+    assert_eq!(conversion.findings.last().map(|finding| finding.effect), Some(FindingEffect::Refused));
 }
 
 #[test]
@@ -52,8 +52,8 @@ fn every_object_of_istio_is_converted_or_told() {
         let group = if kind.ends_with("Authentication") { "security" } else { "networking" };
         let spec = json!({ "jwtRules": [{ "issuer": "a", "jwks": "{}" }] });
         let object = json!({ "apiVersion": format!("{group}.istio.io/v1"), "kind": kind, "metadata": { "name": "a" }, "spec": spec });
-        let findings = convert(&[object], &Settings::default()).findings;
-        assert!(findings.iter().any(|finding| finding.effect == Effect::Refused), "{kind}");
+        let findings = convert(&[object], &IstioSettings::default()).findings;
+        assert!(findings.iter().any(|finding| finding.effect == FindingEffect::Refused), "{kind}");
     }
     // malformed ones, too
     for spec in [json!(null), json!([]), json!({ "hosts": 5, "host": 5, "rules": 5, "http": [5] })] {
@@ -63,7 +63,7 @@ fn every_object_of_istio_is_converted_or_told() {
             ("security", "AuthorizationPolicy"),
         ] {
             let object = json!({ "apiVersion": format!("{group}.istio.io/v1beta1"), "kind": kind, "metadata": {}, "spec": spec });
-            let conversion = convert(&[object], &Settings::default());
+            let conversion = convert(&[object], &IstioSettings::default());
             let told = !conversion.findings.is_empty() || kind != "VirtualService" && spec.is_null();
             assert!(told, "{kind} {spec}: {conversion:?}");
         }

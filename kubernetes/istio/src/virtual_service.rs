@@ -11,24 +11,24 @@ mod paths;
 mod pattern;
 mod retry;
 
-use crate::World;
-use crate::document::{Document, label};
-use crate::fields::{Fields, mistake};
-use crate::finding::Findings;
-use crate::object::Object;
+use crate::ConversionContext;
+use crate::document::{ConvertedDocument, label};
+use crate::fields::{UnreadFields, validation_error};
+use crate::finding::ObjectFindings;
+use crate::object::ManifestObject;
 use backend::backends;
 use causeway_model::route::Route;
 use causeway_model::{Label, ServiceName};
-use condition::{Condition, Match, conditions};
-use filters::{Made, aborted};
+use condition::{ConvertedMatch, MatchCondition, conditions};
+use filters::{FilterBuilder, abort_filter};
 use order::arrange;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
 /// A rule for requests.
-struct Rule {
+struct IstioHttpRule {
     path: String,
-    conditions: Vec<Condition>,
+    conditions: Vec<MatchCondition>,
     /// What replaces the prefix that matches, if anything does.
     prefix: Option<Value>,
     /// What it does: a rule of a route without `matches`.
@@ -36,35 +36,35 @@ struct Rule {
 }
 
 /// What becomes of the connections to a port, or to all.
-struct Connections {
+struct IstioTcpRule {
     port: Option<u16>,
     action: Map<String, Value>,
 }
 
 /// Some ports of the services, and the rules for them. No port stands for all.
-type Scope = (BTreeSet<u16>, Vec<Value>);
+type PortRules = (BTreeSet<u16>, Vec<Value>);
 
 /// The routes that `object` becomes. The services that they are for are added to `routed`.
 pub(crate) fn convert(
-    object: &Object<'_>,
-    world: &World<'_>,
+    object: &ManifestObject<'_>,
+    context: &ConversionContext<'_>,
     routed: &mut BTreeSet<ServiceName>,
-    findings: &mut Findings<'_>,
-) -> Vec<Document> {
-    let place = (object.namespace, world);
-    let mut spec = Fields::new(object.spec(), "spec", findings);
+    findings: &mut ObjectFindings<'_>,
+) -> Vec<ConvertedDocument> {
+    let origin = (object.namespace, context);
+    let mut spec = UnreadFields::new(object.spec(), "spec", findings);
     gateways(&mut spec, findings);
     if findings.is_refused() {
         return Vec::new();
     }
-    let parents = parents(&mut spec, place, routed, findings);
+    let parents = parents(&mut spec, origin, routed, findings);
     let http = spec
         .items("http", findings)
         .into_iter()
-        .map(|(path, value)| rule(value, &path, place, findings))
+        .map(|(path, value)| rule(value, &path, origin, findings))
         .collect();
     let tcp = spec.items("tcp", findings);
-    let tcp = tcp.into_iter().flat_map(|(path, value)| connections(value, &path, place, findings)).collect();
+    let tcp = tcp.into_iter().flat_map(|(path, value)| tcp_rules(value, &path, origin, findings)).collect();
     for (name, path, value) in spec.rest() {
         match name {
             "exportTo" if *value == json!(["*"]) => {}
@@ -76,13 +76,13 @@ pub(crate) fn convert(
             ),
         }
     }
-    let scopes = scopes((http, tcp), (&parents, world), findings);
-    let documents = documents(object.name, &scopes, (&parents, world));
+    let scopes = scopes((http, tcp), (&parents, context), findings);
+    let documents = documents(object.name, &scopes, (&parents, context));
     for document in &documents {
         if findings.is_refused() {
             return Vec::new();
         }
-        if let Some(mistake) = mistake::<Route>(&document.spec) {
+        if let Some(mistake) = validation_error::<Route>(&document.spec) {
             findings.refuse("spec", &Value::Null, format!("no valid route can be made of it: {mistake}"));
         }
     }
@@ -93,12 +93,12 @@ pub(crate) fn convert(
     documents
 }
 
-fn gateways(spec: &mut Fields<'_>, findings: &mut Findings<'_>) {
+fn gateways(spec: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) {
     let Some(gateways) = spec.texts("gateways", findings) else { return };
-    let path = spec.at("gateways");
+    let path = spec.path_of("gateways");
     if !gateways.contains(&"mesh") {
-        let instead = "it is for ingress gateways, which the mesh has none of: keep this gateway, or use an HTTPRoute of your ingress controller";
-        findings.refuse(&path, &json!(gateways), instead);
+        let advice = "it is for ingress gateways, which the mesh has none of: keep this gateway, or use an HTTPRoute of your ingress controller";
+        findings.refuse(&path, &json!(gateways), advice);
     } else if gateways.len() > 1 {
         findings.leave_out(
             &path,
@@ -110,19 +110,19 @@ fn gateways(spec: &mut Fields<'_>, findings: &mut Findings<'_>) {
 
 /// The services that it is for.
 fn parents(
-    spec: &mut Fields<'_>,
-    (namespace, world): (&str, &World<'_>),
+    spec: &mut UnreadFields<'_>,
+    (namespace, context): (&str, &ConversionContext<'_>),
     routed: &BTreeSet<ServiceName>,
-    findings: &mut Findings<'_>,
+    findings: &mut ObjectFindings<'_>,
 ) -> BTreeSet<ServiceName> {
-    let (path, mut parents) = (spec.at("hosts"), BTreeSet::new());
+    let (path, mut parents) = (spec.path_of("hosts"), BTreeSet::new());
     let hosts = spec.texts("hosts", findings).unwrap_or_default();
     for (index, host) in hosts.iter().enumerate() {
         let (path, value) = (format!("{path}[{index}]"), Value::from(*host));
-        match world.inventory.named(host, namespace) {
+        match context.inventory.resolve_host(host, namespace) {
             Some(service) if routed.contains(&service) => {
-                let instead = "another VirtualService here is for this service, and Istio uses one of them: write all rules in one";
-                findings.refuse(&path, &value, instead);
+                let advice = "another VirtualService here is for this service, and Istio uses one of them: write all rules in one";
+                findings.refuse(&path, &value, advice);
             }
             Some(service) => {
                 parents.insert(service);
@@ -138,34 +138,39 @@ fn parents(
     parents
 }
 
-fn rule(value: &Value, path: &str, place: (&str, &World<'_>), findings: &mut Findings<'_>) -> Rule {
-    let mut fields = Fields::new(value, path, findings);
+fn rule(
+    value: &Value,
+    path: &str,
+    origin: (&str, &ConversionContext<'_>),
+    findings: &mut ObjectFindings<'_>,
+) -> IstioHttpRule {
+    let mut fields = UnreadFields::new(value, path, findings);
     let rewrites = value.pointer("/rewrite/uri").is_some();
     let alternatives = fields.items("match", findings);
-    let all = alternatives.is_empty().then(Condition::default);
+    let all = alternatives.is_empty().then(MatchCondition::default);
     let given =
         alternatives.into_iter().flat_map(|(path, value)| conditions(value, &path, rewrites, findings));
-    let conditions: Vec<Condition> = given.chain(all).collect();
+    let conditions: Vec<MatchCondition> = given.chain(all).collect();
 
-    let (mut action, mut made) = (Map::new(), Made::default());
+    let (mut action, mut filters) = (Map::new(), FilterBuilder::default());
     if let Some(name) = fields.text("name", findings).map(label).filter(|name| name.parse::<Label>().is_ok())
     {
         action.insert("name".to_owned(), name.into());
     }
-    let headers = fields.at("headers");
+    let headers = fields.path_of("headers");
     if let Some(value) = fields.take("headers") {
-        made.headers(value, &headers, findings);
+        filters.headers(value, &headers, findings);
     }
-    let backends = backends(&mut fields, place, findings);
+    let backends = backends(&mut fields, origin, findings);
     if let Some((path, value)) = &backends.headers {
-        made.headers(value, path, findings);
+        filters.headers(value, path, findings);
     }
-    made.rewrite(&mut fields, &conditions, findings);
-    made.redirect(&mut fields, findings);
-    made.direct_response(&mut fields, findings);
-    made.cors(&mut fields, findings);
-    made.fault(&mut fields, findings);
-    made.mirrors(&mut fields, place, findings);
+    filters.rewrite(&mut fields, &conditions, findings);
+    filters.redirect(&mut fields, findings);
+    filters.direct_response(&mut fields, findings);
+    filters.cors(&mut fields, findings);
+    filters.fault(&mut fields, findings);
+    filters.mirrors(&mut fields, origin, findings);
     retry::limits(&mut fields, &mut action, findings);
     for (name, path, value) in fields.rest() {
         match name {
@@ -173,7 +178,7 @@ fn rule(value: &Value, path: &str, place: (&str, &World<'_>), findings: &mut Fin
             _ => findings.leave_out(&path, value, "there is no counterpart"),
         }
     }
-    if backends.refs.is_empty() && !made.answers && !findings.is_refused() {
+    if backends.refs.is_empty() && !filters.responds_directly && !findings.is_refused() {
         findings.refuse(
             path,
             value,
@@ -183,43 +188,43 @@ fn rule(value: &Value, path: &str, place: (&str, &World<'_>), findings: &mut Fin
     if !backends.refs.is_empty() {
         action.insert("backendRefs".to_owned(), backends.refs.into());
     }
-    if !made.list.is_empty() {
-        action.insert("filters".to_owned(), made.list.into());
+    if !filters.list.is_empty() {
+        action.insert("filters".to_owned(), filters.list.into());
     }
     action.extend(backends.policy);
-    Rule { path: path.to_owned(), conditions, prefix: made.prefix, action }
+    IstioHttpRule { path: path.to_owned(), conditions, prefix: filters.prefix, action }
 }
 
 /// What `tcp` says of connections, for each port that it names.
-fn connections(
+fn tcp_rules(
     value: &Value,
     path: &str,
-    place: (&str, &World<'_>),
-    findings: &mut Findings<'_>,
-) -> Vec<Connections> {
-    let mut fields = Fields::new(value, path, findings);
+    origin: (&str, &ConversionContext<'_>),
+    findings: &mut ObjectFindings<'_>,
+) -> Vec<IstioTcpRule> {
+    let mut fields = UnreadFields::new(value, path, findings);
     let mut ports = Vec::new();
     for (path, one) in fields.items("match", findings) {
-        let mut one = Fields::new(one, &path, findings);
+        let mut one = UnreadFields::new(one, &path, findings);
         ports.push(one.number("port", findings).and_then(|port| u16::try_from(port).ok()));
         one.refuse_rest("routes cannot ask for it: write this route by hand", findings);
     }
     if ports.is_empty() {
         ports.push(None);
     }
-    let backends = backends(&mut fields, place, findings);
+    let backends = backends(&mut fields, origin, findings);
     fields.refuse_rest("there is no such field", findings);
     let mut action = backends.policy;
     action.insert("backendRefs".to_owned(), backends.refs.into());
-    ports.into_iter().map(|port| Connections { port, action: action.clone() }).collect()
+    ports.into_iter().map(|port| IstioTcpRule { port, action: action.clone() }).collect()
 }
 
 /// The rules for each port that is named, and those for all others.
 fn scopes(
-    (http, tcp): (Vec<Rule>, Vec<Connections>),
-    (parents, world): (&BTreeSet<ServiceName>, &World<'_>),
-    findings: &mut Findings<'_>,
-) -> Vec<Scope> {
+    (http, tcp): (Vec<IstioHttpRule>, Vec<IstioTcpRule>),
+    (parents, context): (&BTreeSet<ServiceName>, &ConversionContext<'_>),
+    findings: &mut ObjectFindings<'_>,
+) -> Vec<PortRules> {
     let conditions = || http.iter().flat_map(|rule| &rule.conditions);
     let named =
         conditions().filter_map(|condition| condition.port).chain(tcp.iter().filter_map(|one| one.port));
@@ -249,10 +254,10 @@ fn scopes(
     if named.is_empty() {
         return vec![(BTreeSet::new(), rules)];
     }
-    let known: Option<Vec<Vec<u16>>> = parents.iter().map(|parent| world.inventory.ports(parent)).collect();
+    let known: Option<Vec<Vec<u16>>> = parents.iter().map(|parent| context.inventory.ports(parent)).collect();
     if known.is_none() {
-        let instead = "some rules are for one port and some for all others, which the Services tell: add them to the files";
-        findings.refuse("spec.hosts", &json!(parents), instead);
+        let advice = "some rules are for one port and some for all others, which the Services tell: add them to the files";
+        findings.refuse("spec.hosts", &json!(parents), advice);
     }
     let others: BTreeSet<u16> =
         known.into_iter().flatten().flatten().filter(|port| !named.contains(port)).collect();
@@ -263,39 +268,39 @@ fn scopes(
 }
 
 /// The rules of a route for `port`, or for those that no rule names.
-fn rules(http: &[Rule], port: Option<u16>, findings: &mut Findings<'_>) -> Vec<Value> {
-    let is_meant = |condition: &&Condition| condition.port.is_none() || condition.port == port;
-    let conditions = http.iter().enumerate().flat_map(|(place, rule)| {
-        rule.conditions.iter().filter(is_meant).map(move |condition| (place, condition.clone()))
+fn rules(http: &[IstioHttpRule], port: Option<u16>, findings: &mut ObjectFindings<'_>) -> Vec<Value> {
+    let is_meant = |condition: &&MatchCondition| condition.port.is_none() || condition.port == port;
+    let conditions = http.iter().enumerate().flat_map(|(index, rule)| {
+        rule.conditions.iter().filter(is_meant).map(move |condition| (index, condition.clone()))
     });
-    let conditions: Vec<(usize, Condition)> = conditions.collect();
+    let conditions: Vec<(usize, MatchCondition)> = conditions.collect();
     let Some(groups) = arrange(&conditions) else {
-        let instead = format!(
+        let advice = format!(
             "its rules take more than {} matches in a route: make several services of it",
             Route::MAX_MATCHES
         );
-        findings.refuse("spec.http", &json!(http.len()), instead);
+        findings.refuse("spec.http", &json!(http.len()), advice);
         return Vec::new();
     };
     let (mut rules, mut names) = (Vec::new(), BTreeSet::new());
     for group in groups {
-        let rewriting = group.rule.and_then(|place| http.get(place)).filter(|rule| rule.prefix.is_some());
-        let known = |one: &Match, rule: &Rule| {
+        let rewriting = group.rule.and_then(|index| http.get(index)).filter(|rule| rule.prefix.is_some());
+        let known = |one: &ConvertedMatch, rule: &IstioHttpRule| {
             rule.conditions.iter().any(|condition| condition.test.path == one.path)
         };
         if let Some(rule) = rewriting.filter(|rule| !group.matches.iter().all(|one| known(one, rule))) {
-            let instead = "another rule is for some paths below this prefix, and a route would replace another part of those: write this route by hand";
-            findings.refuse(&format!("{}.rewrite.uri", rule.path), &json!(rule.prefix), instead);
+            let advice = "another rule is for some paths below this prefix, and a route would replace another part of those: write this route by hand";
+            findings.refuse(&format!("{}.rewrite.uri", rule.path), &json!(rule.prefix), advice);
         }
-        let nobody = || Map::from_iter([("filters".to_owned(), json!([aborted(404)]))]);
+        let not_found = || Map::from_iter([("filters".to_owned(), json!([abort_filter(404)]))]);
         let mut rule =
-            group.rule.and_then(|place| http.get(place)).map_or_else(nobody, |rule| rule.action.clone());
+            group.rule.and_then(|index| http.get(index)).map_or_else(not_found, |rule| rule.action.clone());
         // a rule can come twice, and its name only once
         if rule.get("name").and_then(Value::as_str).is_some_and(|name| !names.insert(name.to_owned())) {
             rule.remove("name");
         }
-        if !group.matches.iter().all(Match::is_any) {
-            let matches: Vec<Value> = group.matches.iter().map(Match::to_json).collect();
+        if !group.matches.iter().all(ConvertedMatch::is_any) {
+            let matches: Vec<Value> = group.matches.iter().map(ConvertedMatch::to_json).collect();
             rule.insert("matches".to_owned(), matches.into());
         }
         rules.push(Value::Object(rule));
@@ -306,16 +311,16 @@ fn rules(http: &[Rule], port: Option<u16>, findings: &mut Findings<'_>) -> Vec<V
 /// A route for each scope and namespace: a route of Kubernetes is for services of its own namespace.
 fn documents(
     name: &str,
-    scopes: &[Scope],
-    (parents, world): (&BTreeSet<ServiceName>, &World<'_>),
-) -> Vec<Document> {
+    scopes: &[PortRules],
+    (parents, context): (&BTreeSet<ServiceName>, &ConversionContext<'_>),
+) -> Vec<ConvertedDocument> {
     let namespaces: BTreeSet<&str> = parents.iter().map(|parent| parent.namespace().as_str()).collect();
     let mut documents = Vec::new();
     for namespace in namespaces {
         for (ports, rules) in scopes {
             let mut refs = Vec::new();
             for parent in parents.iter().filter(|parent| parent.namespace().as_str() == namespace) {
-                let own = world.inventory.ports(parent);
+                let own = context.inventory.ports(parent);
                 let has = |port: &&u16| own.as_ref().is_none_or(|own| own.contains(port));
                 if ports.is_empty() {
                     refs.push(json!({ "name": parent }));
@@ -328,7 +333,7 @@ fn documents(
             };
             if !refs.is_empty() {
                 let spec = json!({ "parentRefs": refs, "rules": rules });
-                documents.push(Document::new("Route", &name, namespace, spec));
+                documents.push(ConvertedDocument::new("Route", &name, namespace, spec));
             }
         }
     }

@@ -1,15 +1,15 @@
 //! Trust bundles: the root certificates of a trust domain (SPIFFE Trust Domain and Bundle specification), and which
 //! certificates under them are revoked.
 
-mod revoked;
+mod revocation_index;
 mod store;
 
-pub(crate) use revoked::Revoked;
+pub(crate) use revocation_index::RevocationIndex;
 pub use store::BundleStore;
-pub(crate) use store::Entry;
+pub(crate) use store::CompiledBundle;
 
 use crate::IdentityError;
-use crate::cert::{Facts, fingerprint};
+use crate::cert::{CertInfo, fingerprint};
 use causeway_model::{Revocation, TrustDomain};
 use rustls_pki_types::{CertificateDer, TrustAnchor};
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 /// The roots of one trust domain, and its revocations. Made by [`TrustBundle::new`] or deserialization, which both check
 /// it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Unchecked")]
+#[serde(try_from = "UncheckedBundle")]
 #[non_exhaustive]
 pub struct TrustBundle {
     /// Whose roots they are.
@@ -30,17 +30,17 @@ pub struct TrustBundle {
 }
 
 #[derive(Deserialize)]
-struct Unchecked {
+struct UncheckedBundle {
     trust_domain: TrustDomain,
     roots: Vec<Vec<u8>>,
     #[serde(default)]
     revoked: Vec<Revocation>,
 }
 
-impl TryFrom<Unchecked> for TrustBundle {
+impl TryFrom<UncheckedBundle> for TrustBundle {
     type Error = IdentityError;
 
-    fn try_from(unchecked: Unchecked) -> Result<Self, IdentityError> {
+    fn try_from(unchecked: UncheckedBundle) -> Result<Self, IdentityError> {
         Self::new(unchecked.trust_domain, unchecked.roots)?.with_revoked(unchecked.revoked)
     }
 }
@@ -52,8 +52,9 @@ impl TrustBundle {
     /// The bundle of `trust_domain` with `roots` (DER), which revokes nothing.
     ///
     /// # Errors
-    /// [`IdentityError::Bundle`] unless there are 1 to [`TrustBundle::MAX_ROOTS`] roots, each of them a CA certificate
-    /// of at most [`crate::MAX_CERTIFICATE`] bytes that names this trust domain or none.
+    /// [`IdentityError::Bundle`] unless there are 1 to [`TrustBundle::MAX_ROOTS`] roots, each of
+    /// them a CA certificate of at most [`crate::MAX_CERTIFICATE_LEN`] bytes that names this trust
+    /// domain or none.
     pub fn new(trust_domain: TrustDomain, roots: Vec<Vec<u8>>) -> Result<Self, IdentityError> {
         let bundle = Self { trust_domain, roots, revoked: Vec::new() };
         bundle.anchors()?;
@@ -67,7 +68,7 @@ impl TrustBundle {
     /// [`Revocation::MAX_TRUST_BYTES`], or one is of an identity of another trust domain.
     pub fn with_revoked(mut self, revoked: Vec<Revocation>) -> Result<Self, IdentityError> {
         self.revoked = revoked;
-        Revoked::compile(&self)?;
+        RevocationIndex::compile(&self)?;
         Ok(self)
     }
 
@@ -85,7 +86,7 @@ impl TrustBundle {
     /// domain. The chain is judged as of the moment when its leaf was issued, and revocations play no part.
     pub fn root_of(&self, chain: &[CertificateDer<'_>]) -> Option<[u8; 32]> {
         let anchors = self.anchors().ok()?;
-        let root = crate::verify::anchor_of(&self.trust_domain, &anchors, chain)?;
+        let root = crate::verify::find_anchor(&self.trust_domain, &anchors, chain)?;
         self.roots.get(root).map(|root| fingerprint(root))
     }
 
@@ -116,7 +117,7 @@ impl TrustBundle {
 
 /// The trust anchor in a root certificate, and the trust domain that it names.
 pub(crate) fn anchor(root: &[u8]) -> Result<(TrustAnchor<'static>, Option<TrustDomain>), String> {
-    let named = Facts::parse(root)?.authority()?;
+    let named = CertInfo::parse(root)?.ca_trust_domain()?;
     let der = CertificateDer::from(root);
     let anchor = webpki::anchor_from_trusted_cert(&der).map_err(|e| format!("it is not X.509: {e}"))?;
     Ok((anchor.to_owned(), named))

@@ -4,20 +4,20 @@
 //! Who may have which identity is decided by the caller; this module refuses only what can never be right.
 
 mod chain;
+mod csr;
 mod key;
 mod operator;
-mod request;
 
+pub use csr::csr_key_id;
 pub use key::CaKey;
 pub use operator::OperatorCa;
-pub use request::request_key_id;
 
-use crate::cert::Facts;
+use crate::cert::CertInfo;
 use crate::{
-    BundleStore, IdentityError, KeyPair, TrustBundle, Usage, fingerprint, timestamp, tls, verify_chain,
+    BundleStore, CertUsage, IdentityError, KeyPair, TrustBundle, fingerprint, timestamp, tls, verify_chain,
 };
 use causeway_model::{ClusterName, SpiffeId, TrustDomain};
-use chain::Ending;
+use chain::ChainExpiry;
 use data_encoding::HEXLOWER;
 use key::CaSigner;
 use rcgen::{
@@ -38,10 +38,10 @@ pub const GATEWAY_SVID_TTL: Duration = Duration::from_secs(24 * 3600);
 pub const ROOT_TTL: Duration = Duration::from_secs(3650 * 24 * 3600);
 /// How far apart the clocks of two machines may be: certificates begin this much early, and one that is not yet, or no
 /// longer, valid by less is accepted. It is part of what a certificate says: revocations count from notBefore plus this.
-pub const CLOCK_SLACK: Duration = Duration::from_secs(5 * 60);
+pub const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5 * 60);
 
-/// How long before its end a CA certificate is reported by [`ClusterCa::warning`]: 30 days.
-pub const CA_ENDS_SOON: Duration = Duration::from_secs(30 * 24 * 3600);
+/// How long before its end a CA certificate is reported by [`ClusterCa::expiry_warning`]: 30 days.
+pub const CA_EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The longest common name of X.520, in characters.
 const MAX_COMMON_NAME: usize = 64;
@@ -55,16 +55,18 @@ pub struct ClusterCa {
     intermediates: Vec<CertificateDer<'static>>,
     /// When the first of the certificates ends, and which one it is.
     expires: SystemTime,
-    ends_first: String,
+    first_to_expire: String,
     key: CaKey,
 }
 
 impl ClusterCa {
-    /// A new root for `trust_domain`, valid from [`CLOCK_SLACK`] before `now` for [`ROOT_TTL`]: the first of a cluster, or
-    /// the next one when it rotates. Roots of one trust domain may stand in one bundle, in any order.
+    /// A new root for `trust_domain`, valid from [`MAX_CLOCK_SKEW`] before `now` for [`ROOT_TTL`]:
+    /// the first of a cluster, or the next one when it rotates. Roots of one trust domain may stand
+    /// in one bundle, in any order.
     ///
     /// # Errors
-    /// [`IdentityError::Crypto`] if the system gives no randomness, [`IdentityError::Lifetime`] if `now` is absurd.
+    /// [`IdentityError::Crypto`] if the system gives no randomness, [`IdentityError::Lifetime`] if
+    /// `now` is absurd.
     pub fn create(trust_domain: &TrustDomain, now: SystemTime) -> Result<Self, IdentityError> {
         Self::create_with_key(trust_domain, &KeyPair::generate()?, now)
     }
@@ -99,7 +101,7 @@ impl ClusterCa {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.use_authority_key_identifier_extension = false;
         let key = CaKey::from(key);
-        let root = params.self_signed(&CaSigner(&key)).map_err(signing)?;
+        let root = params.self_signed(&CaSigner(&key)).map_err(signing_error)?;
         Self::from_root(root.der().clone(), key)
     }
 
@@ -131,22 +133,23 @@ impl ClusterCa {
         root: Vec<u8>,
         now: SystemTime,
     ) -> Result<Self, IdentityError> {
-        let Ending { at, whose } = chain::check(trust_domain, &chain, &root, &key.public_key(), now)?;
+        let ChainExpiry { at, label } = chain::check(trust_domain, &chain, &root, &key.public_key(), now)?;
         let ca = Self {
             trust_domain: trust_domain.clone(),
             root: root.into(),
             intermediates: chain.into_iter().map(CertificateDer::from).collect(),
             expires: at,
-            ends_first: whose,
+            first_to_expire: label,
             key,
         };
-        ca.prove(now)?;
+        ca.self_test(now)?;
         Ok(ca)
     }
 
     /// Signs an SVID and judges it as peers will, which finds what no check above foresaw.
-    fn prove(&self, now: SystemTime) -> Result<(), IdentityError> {
-        let failed = |cause: String| chain::refused(format!("an SVID signed with them is refused: {cause}"));
+    fn self_test(&self, now: SystemTime) -> Result<(), IdentityError> {
+        let failed =
+            |cause: String| chain::chain_error(format!("an SVID signed with them is refused: {cause}"));
         let id: SpiffeId = format!("spiffe://{}/causeway/proof", self.trust_domain)
             .parse()
             .map_err(|e| failed(format!("{e}")))?;
@@ -155,7 +158,7 @@ impl ClusterCa {
         let svid: Vec<_> = svid.into_iter().map(CertificateDer::from).collect();
         let bundles = BundleStore::new();
         bundles.set(self.bundle()).map_err(|e| failed(e.to_string()))?;
-        for usage in [Usage::Client, Usage::Server] {
+        for usage in [CertUsage::Client, CertUsage::Server] {
             verify_chain(&bundles, &svid, usage, now).map_err(|e| failed(e.to_string()))?;
         }
         Ok(())
@@ -163,14 +166,14 @@ impl ClusterCa {
 
     fn from_root(root: CertificateDer<'static>, key: CaKey) -> Result<Self, IdentityError> {
         let refused = |cause| IdentityError::Certificate { what: "the root certificate", cause };
-        let facts = Facts::parse(&root).map_err(refused)?;
-        let named = facts.authority().map_err(refused)?;
+        let facts = CertInfo::parse(&root).map_err(refused)?;
+        let named = facts.ca_trust_domain().map_err(refused)?;
         let trust_domain = named.ok_or_else(|| refused("it names no trust domain".into()))?;
         if facts.spki != key.public_key() {
             return Err(IdentityError::KeyMismatch { what: "the root certificate" });
         }
-        let (expires, ends_first) = (facts.not_after, format!("the root ({})", chain::subject(&root)));
-        Ok(Self { trust_domain, root, intermediates: Vec::new(), expires, ends_first, key })
+        let (expires, first_to_expire) = (facts.not_after, format!("the root ({})", chain::subject(&root)));
+        Ok(Self { trust_domain, root, intermediates: Vec::new(), expires, first_to_expire, key })
     }
 
     /// The trust domain that this CA signs for.
@@ -193,18 +196,20 @@ impl ClusterCa {
         fingerprint(&self.root)
     }
 
-    /// What to tell the operator if a CA certificate has expired at `now` or does so within [`CA_ENDS_SOON`].
-    pub fn warning(&self, now: SystemTime) -> Option<String> {
-        if now.checked_add(CA_ENDS_SOON)? < self.expires {
+    /// What to tell the operator if a CA certificate has expired at `now` or does so within
+    /// [`CA_EXPIRY_WARNING`].
+    pub fn expiry_warning(&self, now: SystemTime) -> Option<String> {
+        if now.checked_add(CA_EXPIRY_WARNING)? < self.expires {
             return None;
         }
-        let (whose, domain, end) = (&self.ends_first, &self.trust_domain, timestamp::show(self.expires));
+        let (label, domain, end) =
+            (&self.first_to_expire, &self.trust_domain, timestamp::to_rfc3339(self.expires));
         let ends = match timestamp::distance(now, self.expires) {
             left if now < self.expires => format!("ends at {end}, in {left}"),
             _ => format!("ended at {end}"),
         };
         Some(format!(
-            "{whose} of the CA of {domain} {ends}; then no SVID can be issued or renewed: rotate the \
+            "{label} of the CA of {domain} {ends}; then no SVID can be issued or renewed: rotate the \
              CA, or bring a new certificate for it"
         ))
     }
@@ -226,13 +231,14 @@ impl ClusterCa {
         self.key.pkcs8()
     }
 
-    /// Signs an X.509-SVID for `id` (DER, leaf first, without the root), valid for `ttl` from `now`, and
-    /// [`CLOCK_SLACK`] earlier. Of the request only the public key is used, after its signature has been checked: it
-    /// proves that the asker holds the key. Nothing outlives the CA's own certificates.
+    /// Signs an X.509-SVID for `id` (DER, leaf first, without the root), valid for `ttl` from
+    /// `now`, and [`MAX_CLOCK_SKEW`] earlier. Of the request only the public key is used, after its
+    /// signature has been checked: it proves that the asker holds the key. Nothing outlives the
+    /// CA's own certificates.
     ///
     /// # Errors
-    /// [`IdentityError::ForeignId`] for an ID without path or of another trust domain, [`IdentityError::Request`],
-    /// [`IdentityError::Lifetime`] or [`IdentityError::Crypto`].
+    /// [`IdentityError::ForeignId`] for an ID without path or of another trust domain,
+    /// [`IdentityError::Request`], [`IdentityError::Lifetime`] or [`IdentityError::Crypto`].
     pub fn sign_svid(
         &self,
         csr_der: &[u8],
@@ -244,7 +250,7 @@ impl ClusterCa {
             return Err(IdentityError::ForeignId { id: id.clone(), trust_domain: self.trust_domain.clone() });
         }
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        self.sign(&request::public_key(csr_der)?, vec![uri(&id.to_string())?], usages, now, ttl)
+        self.sign(&csr::public_key(csr_der)?, vec![uri(&id.to_string())?], usages, now, ttl)
     }
 
     /// Signs a certificate for an HTTPS server (DER, leaf first, without the root) with DNS names and IP addresses as
@@ -260,8 +266,8 @@ impl ClusterCa {
         now: SystemTime,
         ttl: Duration,
     ) -> Result<Vec<Vec<u8>>, IdentityError> {
-        let key = request::public_key(csr_der)?;
-        self.sign(&key, request::web_names(names)?, vec![ExtendedKeyUsagePurpose::ServerAuth], now, ttl)
+        let key = csr::public_key(csr_der)?;
+        self.sign(&key, csr::web_names(names)?, vec![ExtendedKeyUsagePurpose::ServerAuth], now, ttl)
     }
 
     fn sign(
@@ -273,8 +279,9 @@ impl ClusterCa {
         ttl: Duration,
     ) -> Result<Vec<Vec<u8>>, IdentityError> {
         if now >= self.expires || ttl.as_secs() == 0 {
-            let (whose, end, now) = (&self.ends_first, timestamp::show(self.expires), timestamp::show(now));
-            let cause = format!("{whose} is valid until {end}, it is {now}, and {ttl:?} were asked for");
+            let (label, end, now) =
+                (&self.first_to_expire, timestamp::to_rfc3339(self.expires), timestamp::to_rfc3339(now));
+            let cause = format!("{label} is valid until {end}, it is {now}, and {ttl:?} were asked for");
             return Err(IdentityError::Lifetime { cause });
         }
         let mut params = params(now, now.checked_add(ttl).map(|end| end.min(self.expires)))?;
@@ -283,8 +290,8 @@ impl ClusterCa {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages;
         let signer = self.intermediates.first().unwrap_or(&self.root);
-        let issuer = Issuer::from_ca_cert_der(signer, CaSigner(&self.key)).map_err(signing)?;
-        let leaf = params.signed_by(key, &issuer).map_err(signing)?;
+        let issuer = Issuer::from_ca_cert_der(signer, CaSigner(&self.key)).map_err(signing_error)?;
+        let leaf = params.signed_by(key, &issuer).map_err(signing_error)?;
         let leaf = std::iter::once(leaf.der()).chain(&self.intermediates);
         Ok(leaf.map(|cert| cert.to_vec()).collect())
     }
@@ -300,20 +307,20 @@ impl fmt::Debug for ClusterCa {
 fn params(now: SystemTime, end: Option<SystemTime>) -> Result<CertificateParams, IdentityError> {
     let date = |time: Option<SystemTime>| -> Result<OffsetDateTime, IdentityError> {
         time.and_then(timestamp::to_date).ok_or_else(|| IdentityError::Lifetime {
-            cause: format!("from {} it reaches outside the years 1970 to 9999", timestamp::show(now)),
+            cause: format!("from {} it reaches outside the years 1970 to 9999", timestamp::to_rfc3339(now)),
         })
     };
     let mut params = CertificateParams::default();
-    params.not_before = date(now.checked_sub(CLOCK_SLACK))?;
+    params.not_before = date(now.checked_sub(MAX_CLOCK_SKEW))?;
     params.not_after = date(end)?;
-    params.serial_number = Some(serial()?);
+    params.serial_number = Some(random_serial()?);
     params.distinguished_name = DistinguishedName::new();
     params.use_authority_key_identifier_extension = true;
     Ok(params)
 }
 
 /// 16 random bytes as a positive number that needs all of them (RFC 5280 section 4.1.2.2).
-fn serial() -> Result<SerialNumber, IdentityError> {
+fn random_serial() -> Result<SerialNumber, IdentityError> {
     let mut bytes = [0; 16];
     aws_lc_rs::rand::fill(&mut bytes).map_err(|_| IdentityError::Crypto { what: "get randomness" })?;
     bytes[0] = bytes[0] & 0x7f | 0x40;
@@ -321,10 +328,10 @@ fn serial() -> Result<SerialNumber, IdentityError> {
 }
 
 fn uri(uri: &str) -> Result<SanType, IdentityError> {
-    Ok(SanType::URI(uri.try_into().map_err(signing)?))
+    Ok(SanType::URI(uri.try_into().map_err(signing_error)?))
 }
 
-fn signing(_: rcgen::Error) -> IdentityError {
+fn signing_error(_: rcgen::Error) -> IdentityError {
     IdentityError::Crypto { what: "sign a certificate" }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Signatures and paths are not checked here; `verify` does that with webpki.
 
-use crate::{CLOCK_SLACK, timestamp, tls};
+use crate::{MAX_CLOCK_SKEW, timestamp, tls};
 use causeway_model::{SpiffeId, TrustDomain};
 use std::time::SystemTime;
 use x509_parser::certificate::X509Certificate;
@@ -10,7 +10,7 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
 
 /// The largest certificate that is accepted, in bytes of DER.
-pub const MAX_CERTIFICATE: usize = 8 * 1024;
+pub const MAX_CERTIFICATE_LEN: usize = 8 * 1024;
 
 /// SHA-256 of a certificate's DER.
 pub fn fingerprint(der: &[u8]) -> [u8; 32] {
@@ -18,24 +18,24 @@ pub fn fingerprint(der: &[u8]) -> [u8; 32] {
 }
 
 /// The fields of a certificate that the mesh's rules need.
-pub(crate) struct Facts {
+pub(crate) struct CertInfo {
     uris: Vec<String>,
     ca: bool,
     /// keyCertSign or cRLSign; `None` if the certificate has no key usage extension.
-    signs: Option<bool>,
+    can_sign_certs: Option<bool>,
     /// digitalSignature; `None` as above.
-    authenticates: Option<bool>,
+    can_authenticate: Option<bool>,
     pub(crate) not_before: SystemTime,
     pub(crate) not_after: SystemTime,
     /// The SubjectPublicKeyInfo, DER.
     pub(crate) spki: Vec<u8>,
 }
 
-impl Facts {
+impl CertInfo {
     /// The facts in `der`, or what is wrong with it.
     pub(crate) fn parse(der: &[u8]) -> Result<Self, String> {
-        if der.len() > MAX_CERTIFICATE {
-            return Err(format!("it has {} bytes, at most {MAX_CERTIFICATE} are accepted", der.len()));
+        if der.len() > MAX_CERTIFICATE_LEN {
+            return Err(format!("it has {} bytes, at most {MAX_CERTIFICATE_LEN} are accepted", der.len()));
         }
         let (rest, cert) = X509Certificate::from_der(der).map_err(|e| format!("it is not X.509: {e}"))?;
         if !rest.is_empty() {
@@ -46,17 +46,20 @@ impl Facts {
         Ok(Self {
             uris: uris(&cert)?,
             ca: cert.basic_constraints().map_err(extension)?.is_some_and(|basic| basic.value.ca),
-            signs: usage.map(|usage| usage.key_cert_sign() || usage.crl_sign()),
-            authenticates: usage.map(|usage| usage.digital_signature()),
+            can_sign_certs: usage.map(|usage| usage.key_cert_sign() || usage.crl_sign()),
+            can_authenticate: usage.map(|usage| usage.digital_signature()),
             not_before: timestamp::from_unix(cert.validity().not_before.timestamp()),
             not_after: timestamp::from_unix(cert.validity().not_after.timestamp()),
             spki: cert.public_key().raw.to_vec(),
         })
     }
 
-    /// When our CA signed the certificate: it lets certificates begin [`CLOCK_SLACK`] before they are issued.
+    /// When our CA signed the certificate: it lets certificates begin [`MAX_CLOCK_SKEW`] before
+    /// they are issued.
     pub(crate) fn issued(&self) -> SystemTime {
-        self.not_before.checked_add(CLOCK_SLACK).map_or(self.not_after, |issued| issued.min(self.not_after))
+        self.not_before
+            .checked_add(MAX_CLOCK_SKEW)
+            .map_or(self.not_after, |issued| issued.min(self.not_after))
     }
 
     /// SHA-256 of the SubjectPublicKeyInfo.
@@ -66,7 +69,7 @@ impl Facts {
 
     /// The identity of a leaf, by the rules of the X.509-SVID specification (sections 2, 4 and 5.2): exactly one URI
     /// name, which is a SPIFFE ID with a path; not a CA; a key that signs handshakes and no certificates.
-    pub(crate) fn svid(&self) -> Result<SpiffeId, String> {
+    pub(crate) fn svid_id(&self) -> Result<SpiffeId, String> {
         let [uri] = self.uris.as_slice() else {
             return Err(format!("it has {} URI names, an SVID has exactly one", self.uris.len()));
         };
@@ -74,18 +77,18 @@ impl Facts {
         if id.path().is_empty() {
             return Err(format!("{id} names a trust domain, not a workload or gateway"));
         }
-        if self.ca || self.signs == Some(true) {
+        if self.ca || self.can_sign_certs == Some(true) {
             return Err(format!("the certificate of {id} is a CA's, and an SVID must not be one"));
         }
-        if self.authenticates == Some(false) {
+        if self.can_authenticate == Some(false) {
             return Err(format!("the certificate of {id} has a key usage without digitalSignature"));
         }
         Ok(id)
     }
 
     /// The trust domain that a CA certificate says it is of, if it says so; an error if it is no CA.
-    pub(crate) fn authority(&self) -> Result<Option<TrustDomain>, String> {
-        if !self.ca || self.signs == Some(false) {
+    pub(crate) fn ca_trust_domain(&self) -> Result<Option<TrustDomain>, String> {
+        if !self.ca || self.can_sign_certs == Some(false) {
             return Err("it is not a CA certificate".into());
         }
         let mut ids = self.uris.iter().filter(|uri| uri.starts_with("spiffe:"));
@@ -126,16 +129,16 @@ mod tests {
 
     #[test]
     fn limits_hold() {
-        assert!(Facts::parse(&vec![0x30; MAX_CERTIFICATE + 1]).is_err_and(|e| e.contains("8192")));
+        assert!(CertInfo::parse(&vec![0x30; MAX_CERTIFICATE_LEN + 1]).is_err_and(|e| e.contains("8192")));
         let mut der = fixture();
         der.push(0);
-        assert!(Facts::parse(&der).is_err_and(|e| e.contains("1 bytes follow")));
+        assert!(CertInfo::parse(&der).is_err_and(|e| e.contains("1 bytes follow")));
     }
 
     proptest! {
         #[test]
         fn noise_is_refused_without_panic(der in proptest::collection::vec(any::<u8>(), 0..300)) {
-            prop_assert!(Facts::parse(&der).is_err());
+            prop_assert!(CertInfo::parse(&der).is_err());
         }
 
         #[test]
@@ -143,8 +146,8 @@ mod tests {
             let mut der = fixture();
             let at = at % der.len();
             der[at] = byte;
-            if let Ok(facts) = Facts::parse(&der) {
-                let _ = (facts.svid(), facts.authority());
+            if let Ok(facts) = CertInfo::parse(&der) {
+                let _ = (facts.svid_id(), facts.ca_trust_domain());
             }
         }
     }

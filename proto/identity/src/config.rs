@@ -3,16 +3,16 @@
 //! All but the last are TLS 1.3 with the algorithms of `tls`, without resumption, tickets, early data or key logs: a
 //! resumed session would skip the check of the certificate.
 
-mod refusal;
-mod root;
+mod handshake_error;
+mod root_resolver;
 mod verifier;
 mod web;
 
-pub use refusal::{explain, refusal};
-pub use web::{others_client_config, web_client_config, web_server_config};
+pub use handshake_error::{explain_handshake_error, verify_error};
+pub use web::{external_client_config, web_client_config, web_server_config};
 
 use crate::{BundleStore, IdentityError, ServerRule, SvidSource, tls};
-use root::WithRoot;
+use root_resolver::RootChainResolver;
 use rustls::client::Resumption;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use rustls::{ClientConfig, NoKeyLog, ServerConfig};
@@ -70,7 +70,7 @@ pub fn server_config(
     root_in_chain: Option<Vec<u8>>,
 ) -> Result<Arc<ServerConfig>, IdentityError> {
     let resolver: Arc<dyn ResolvesServerCert> = match root_in_chain {
-        Some(root) => Arc::new(WithRoot::new(svid.clone(), bundles.clone(), root.into())),
+        Some(root) => Arc::new(RootChainResolver::new(svid.clone(), bundles.clone(), root.into())),
         None => Arc::new(svid.clone()),
     };
     let mut config = ServerConfig::builder_with_provider(tls::provider())

@@ -44,7 +44,7 @@ impl KeyPair {
 
     /// The public key as a DER SubjectPublicKeyInfo (RFC 5280 section 4.1.2.7).
     pub fn public_key(&self) -> Vec<u8> {
-        Signer(self).subject_public_key_info()
+        KeyPairSigner(self).subject_public_key_info()
     }
 
     /// A certificate request (PKCS#10, RFC 2986, DER) for this key. It names nobody: the CA decides who asks.
@@ -55,7 +55,7 @@ impl KeyPair {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         let failed = |_| IdentityError::Crypto { what: "sign a certificate request" };
-        Ok(params.serialize_request(&Signer(self)).map_err(failed)?.der().to_vec())
+        Ok(params.serialize_request(&KeyPairSigner(self)).map_err(failed)?.der().to_vec())
     }
 
     /// The key itself, shared.
@@ -76,9 +76,9 @@ impl fmt::Debug for KeyPair {
 }
 
 /// A key in the hands of rcgen, which stays out of the public API this way.
-pub(crate) struct Signer<'a>(pub(crate) &'a KeyPair);
+pub(crate) struct KeyPairSigner<'a>(pub(crate) &'a KeyPair);
 
-impl PublicKeyData for Signer<'_> {
+impl PublicKeyData for KeyPairSigner<'_> {
     fn der_bytes(&self) -> &[u8] {
         self.0.signing.public_key().as_ref()
     }
@@ -88,7 +88,7 @@ impl PublicKeyData for Signer<'_> {
     }
 }
 
-impl SigningKey for Signer<'_> {
+impl SigningKey for KeyPairSigner<'_> {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
         let signature = self.0.signing.sign(&SystemRandom::new(), message);
         Ok(signature.map_err(|_| rcgen::Error::RingUnspecified)?.as_ref().to_vec())

@@ -8,9 +8,9 @@
 mod bundle;
 mod ca;
 mod cert;
+mod cloud_instance;
 mod config;
 mod error;
-mod instance;
 mod key;
 mod seal;
 mod svid;
@@ -20,24 +20,24 @@ mod verify;
 
 pub use bundle::{BundleStore, TrustBundle};
 pub use ca::{
-    CA_ENDS_SOON, CLOCK_SLACK, CaKey, ClusterCa, GATEWAY_SVID_TTL, OperatorCa, ROOT_TTL, SVID_TTL,
-    request_key_id,
+    CA_EXPIRY_WARNING, CaKey, ClusterCa, GATEWAY_SVID_TTL, MAX_CLOCK_SKEW, OperatorCa, ROOT_TTL, SVID_TTL,
+    csr_key_id,
 };
-pub use cert::{MAX_CERTIFICATE, fingerprint};
-pub use config::{
-    ClientAuth, client_config, explain, others_client_config, refusal, server_config, web_client_config,
-    web_server_config,
-};
-pub use error::IdentityError;
-pub use instance::{
+pub use cert::{MAX_CERTIFICATE_LEN, fingerprint};
+pub use cloud_instance::{
     InstanceCertificate, InstanceError, all_expired, is_signed_by, sign_as_instance, verify_instance,
 };
+pub use config::{
+    ClientAuth, client_config, explain_handshake_error, external_client_config, server_config, verify_error,
+    web_client_config, web_server_config,
+};
+pub use error::IdentityError;
 pub use key::KeyPair;
 pub use rustls_pki_types::CertificateDer;
 pub use seal::{SealKey, Sealed};
 pub use svid::{Svid, SvidSource, certificate_pem};
 pub use tls::provider;
 pub use verify::{
-    MAX_CHAIN, ServerRule, Standing, Usage, VerifyError, issued_at, not_after, peer_id, pinned_bundle,
-    verify_chain, verify_server,
+    CertUsage, MAX_CHAIN_LEN, PeerTrust, ServerRule, VerifyError, issued_at, not_after, peer_id,
+    pinned_bundle, verify_chain, verify_server,
 };

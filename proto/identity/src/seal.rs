@@ -27,7 +27,7 @@ impl SealKey {
     /// [`IdentityError::Crypto`] if the system gives no randomness.
     pub fn generate() -> Result<Self, IdentityError> {
         let mut key = Self([0; 32]);
-        fill(&mut key.0)?;
+        fill_random(&mut key.0)?;
         Ok(key)
     }
 
@@ -58,7 +58,7 @@ impl SealKey {
     /// [`IdentityError::Crypto`] if the system gives no randomness.
     pub fn seal(&self, plaintext: &[u8], aad: &[u8]) -> Result<Sealed, IdentityError> {
         let mut nonce = [0; 12];
-        fill(&mut nonce)?;
+        fill_random(&mut nonce)?;
         // room for the tag, so that growing the buffer leaves no copy of the secret behind
         let mut buffer = Zeroizing::new(Vec::with_capacity(plaintext.len() + tls::SEAL.tag_len()));
         buffer.extend_from_slice(plaintext);
@@ -96,7 +96,7 @@ impl fmt::Debug for SealKey {
     }
 }
 
-fn fill(bytes: &mut [u8]) -> Result<(), IdentityError> {
+fn fill_random(bytes: &mut [u8]) -> Result<(), IdentityError> {
     aws_lc_rs::rand::fill(bytes).map_err(|_| IdentityError::Crypto { what: "get randomness" })
 }
 

@@ -5,13 +5,13 @@ mod renewal;
 mod source;
 
 pub use pem::certificate_pem;
-pub(crate) use pem::told as pem_error;
+pub(crate) use pem::describe_error as pem_error;
 
 pub use source::SvidSource;
 
-use crate::cert::Facts;
+use crate::cert::CertInfo;
 use crate::timestamp;
-use crate::{IdentityError, KeyPair, MAX_CHAIN, TrustBundle};
+use crate::{IdentityError, KeyPair, MAX_CHAIN_LEN, TrustBundle};
 use causeway_model::SpiffeId;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
@@ -35,19 +35,20 @@ impl Svid {
     /// The SVID with `chain` (DER, leaf first, without the root) and the leaf's key.
     ///
     /// # Errors
-    /// [`IdentityError::Certificate`] if the chain is empty or longer than [`MAX_CHAIN`], or the leaf is no X.509-SVID;
-    /// [`IdentityError::KeyMismatch`] if the key is another's. Whether the chain leads to a root is the peers' to check.
+    /// [`IdentityError::Certificate`] if the chain is empty or longer than [`MAX_CHAIN_LEN`], or
+    /// the leaf is no X.509-SVID; [`IdentityError::KeyMismatch`] if the key is another's. Whether
+    /// the chain leads to a root is the peers' to check.
     pub fn new(chain: Vec<Vec<u8>>, key: KeyPair) -> Result<Self, IdentityError> {
         let refused = |cause| IdentityError::Certificate { what: "the SVID", cause };
-        if chain.len() > MAX_CHAIN {
+        if chain.len() > MAX_CHAIN_LEN {
             return Err(refused(format!(
-                "it has {} certificates, at most {MAX_CHAIN} are accepted",
+                "it has {} certificates, at most {MAX_CHAIN_LEN} are accepted",
                 chain.len()
             )));
         }
         let leaf = chain.first().ok_or_else(|| refused("it has no certificate".into()))?;
-        let facts = Facts::parse(leaf).map_err(refused)?;
-        let id = facts.svid().map_err(refused)?;
+        let facts = CertInfo::parse(leaf).map_err(refused)?;
+        let id = facts.svid_id().map_err(refused)?;
         if facts.spki != key.public_key() {
             return Err(IdentityError::KeyMismatch { what: "the SVID's certificate" });
         }
@@ -82,7 +83,7 @@ impl Svid {
         self.not_after
     }
 
-    /// When the CA issued the leaf: it begins to be valid [`crate::CLOCK_SLACK`] earlier.
+    /// When the CA issued the leaf: it begins to be valid [`crate::MAX_CLOCK_SKEW`] earlier.
     pub fn issued_at(&self) -> SystemTime {
         self.issued
     }
@@ -101,7 +102,7 @@ impl Svid {
     /// When to ask for the next one: after two thirds of its life, sooner or later by up to a twentieth of it, which the
     /// key decides, so that what was issued together is not renewed together.
     pub fn renewal_due(&self) -> SystemTime {
-        renewal::renewal(self.not_before, self.not_after, &self.key_hash)
+        renewal::renewal_time(self.not_before, self.not_after, &self.key_hash)
     }
 
     /// When to ask for the next one: after two thirds of the life, so that a third is left to find a gateway.
@@ -124,8 +125,8 @@ impl fmt::Debug for Svid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Svid")
             .field("id", &self.id)
-            .field("not_before", &timestamp::show(self.not_before))
-            .field("not_after", &timestamp::show(self.not_after))
+            .field("not_before", &timestamp::to_rfc3339(self.not_before))
+            .field("not_after", &timestamp::to_rfc3339(self.not_after))
             .finish_non_exhaustive()
     }
 }
@@ -133,7 +134,7 @@ impl fmt::Debug for Svid {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{CLOCK_SLACK, ClusterCa};
+    use crate::{ClusterCa, MAX_CLOCK_SKEW};
     use causeway_model::{NodeId, TrustDomain};
 
     fn issue() -> (ClusterCa, Vec<Vec<u8>>, KeyPair, SystemTime) {
@@ -151,7 +152,7 @@ mod tests {
         let (_, chain, key, now) = issue();
         let svid = Svid::new(chain, key).unwrap();
         assert_eq!(svid.id().to_string(), "spiffe://iad.mesh/causeway/gateway/0000000000000007");
-        assert_eq!(svid.not_before(), now - CLOCK_SLACK);
+        assert_eq!(svid.not_before(), now - MAX_CLOCK_SKEW);
         // it lives 5 + 15 minutes, so two thirds end 800 s after it began
         assert_eq!(svid.renew_at(), now + Duration::from_secs(500));
         assert_eq!(svid.expires_in(now), Duration::from_secs(900));
@@ -169,7 +170,7 @@ mod tests {
         let other = KeyPair::generate().unwrap();
         assert_eq!(Svid::new(chain.clone(), other).unwrap_err().reason(), "key-mismatch");
         assert!(Svid::new(vec![], key.clone()).unwrap_err().to_string().contains("no certificate"));
-        let long = vec![chain[0].clone(); MAX_CHAIN + 1];
+        let long = vec![chain[0].clone(); MAX_CHAIN_LEN + 1];
         assert!(Svid::new(long, key.clone()).unwrap_err().to_string().contains("at most"));
         let root = Svid::new(vec![ca.root_der().to_vec()], key).unwrap_err().to_string();
         assert!(root.contains("names a trust domain"), "{root}");

@@ -35,7 +35,7 @@ pub(crate) fn to_date(time: SystemTime) -> Option<OffsetDateTime> {
 }
 
 /// `time` as RFC 3339 writes it, in UTC.
-pub(crate) fn show(time: SystemTime) -> String {
+pub(crate) fn to_rfc3339(time: SystemTime) -> String {
     let text = to_date(time).and_then(|date| date.format(&Rfc3339).ok());
     text.unwrap_or_else(|| "a time outside 1970 to 9999".into())
 }
@@ -56,11 +56,11 @@ mod tests {
 
     #[test]
     fn times_read_well_and_never_panic() {
-        assert_eq!(show(from_unix(1_700_000_000)), "2023-11-14T22:13:20Z");
+        assert_eq!(to_rfc3339(from_unix(1_700_000_000)), "2023-11-14T22:13:20Z");
         assert_eq!(distance(from_unix(0), from_unix(7200)), "2 hours");
         assert_eq!(distance(from_unix(9), from_unix(0)), "0 seconds");
         for extreme in [i64::MIN, -1, i64::MAX] {
-            assert!(show(from_unix(extreme)).contains("19"), "{extreme}");
+            assert!(to_rfc3339(from_unix(extreme)).contains("19"), "{extreme}");
         }
         assert_eq!(from_tls(to_tls(from_unix(5))), from_unix(5));
     }

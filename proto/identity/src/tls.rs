@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 pub(crate) static VERSIONS: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13];
 
 /// What servers of others may speak, which are not of the mesh: TLS 1.2 (RFC 5246), too, as many load balancers know nothing newer.
-pub(crate) static OTHERS_VERSIONS: &[&SupportedProtocolVersion] =
+pub(crate) static EXTERNAL_VERSIONS: &[&SupportedProtocolVersion] =
     &[&rustls::version::TLS13, &rustls::version::TLS12];
 
 /// The signature of every key that this crate makes: ECDSA on P-256 with SHA-256.
@@ -53,7 +53,7 @@ pub fn provider() -> Arc<CryptoProvider> {
 }
 
 /// The cryptography towards servers of others: what rustls holds for safe.
-pub(crate) fn others_provider() -> Arc<CryptoProvider> {
+pub(crate) fn external_provider() -> Arc<CryptoProvider> {
     Arc::new(lc::default_provider())
 }
 
@@ -96,8 +96,8 @@ mod tests {
 
     #[test]
     fn servers_of_others_may_be_older() {
-        let suites = others_provider().cipher_suites.clone();
-        for version in OTHERS_VERSIONS {
+        let suites = external_provider().cipher_suites.clone();
+        for version in EXTERNAL_VERSIONS {
             assert!(suites.iter().any(|suite| suite.version().version == version.version));
         }
     }

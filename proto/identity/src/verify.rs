@@ -4,18 +4,18 @@
 //! speak for its own identities and nobody else's. The bundle also says which certificates are revoked.
 
 mod error;
-mod rule;
-mod standing;
+mod peer_trust;
+mod server_rule;
 
 pub use error::VerifyError;
 pub(crate) use error::{expired as expired_text, not_yet_valid as not_yet_valid_text};
-pub use rule::ServerRule;
-pub use standing::Standing;
-pub(crate) use standing::anchor_of;
+pub use peer_trust::PeerTrust;
+pub(crate) use peer_trust::find_anchor;
+pub use server_rule::ServerRule;
 
-use crate::bundle::Revoked;
-use crate::cert::Facts;
-use crate::{BundleStore, CLOCK_SLACK, TrustBundle, bundle, fingerprint, timestamp, tls};
+use crate::bundle::RevocationIndex;
+use crate::cert::CertInfo;
+use crate::{BundleStore, MAX_CLOCK_SKEW, TrustBundle, bundle, fingerprint, timestamp, tls};
 use causeway_model::{SpiffeId, TrustDomain};
 use data_encoding::HEXLOWER;
 use rustls_pki_types::{CertificateDer, TrustAnchor};
@@ -23,18 +23,18 @@ use std::time::SystemTime;
 use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyUsage, VerifiedPath};
 
 /// The most certificates that a peer may present.
-pub const MAX_CHAIN: usize = 8;
+pub const MAX_CHAIN_LEN: usize = 8;
 
 /// What the peer's certificate is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Usage {
+pub enum CertUsage {
     /// The peer is the TLS client.
     Client,
     /// The peer is the TLS server.
     Server,
 }
 
-impl Usage {
+impl CertUsage {
     fn key_usage(self) -> KeyUsage {
         match self {
             Self::Client => KeyUsage::client_auth(),
@@ -44,77 +44,78 @@ impl Usage {
 }
 
 /// A path that was verified: the index of its root, and the CA certificates (DER) between that and the leaf.
-struct Path {
+struct CertPath {
     anchor: usize,
     signers: Vec<CertificateDer<'static>>,
 }
 
 /// A presented chain: the leaf, its identity, and the rest.
-struct Presented<'a> {
+struct PresentedChain<'a> {
     id: SpiffeId,
-    facts: Facts,
+    facts: CertInfo,
     leaf: &'a CertificateDer<'a>,
     rest: &'a [CertificateDer<'a>],
 }
 
-impl<'a> Presented<'a> {
+impl<'a> PresentedChain<'a> {
     fn parse(chain: &'a [CertificateDer<'a>]) -> Result<Self, VerifyError> {
         let (leaf, rest) = chain.split_first().ok_or(VerifyError::NoCertificate)?;
         let not_spiffe = |cause| VerifyError::NotSpiffe { cause };
-        if chain.len() > MAX_CHAIN {
+        if chain.len() > MAX_CHAIN_LEN {
             return Err(not_spiffe(format!(
-                "{} certificates, at most {MAX_CHAIN} are accepted",
+                "{} certificates, at most {MAX_CHAIN_LEN} are accepted",
                 chain.len()
             )));
         }
-        let facts = Facts::parse(leaf).map_err(not_spiffe)?;
-        let id = facts.svid().map_err(not_spiffe)?;
+        let facts = CertInfo::parse(leaf).map_err(not_spiffe)?;
+        let id = facts.svid_id().map_err(not_spiffe)?;
         Ok(Self { id, facts, leaf, rest })
     }
 
     /// Checks the path from the leaf to one of `anchors` as of `at`. The leaf's own dates must have been checked.
-    fn path(
+    fn verify_path(
         &self,
         anchors: &[TrustAnchor<'_>],
         usage: impl ExtendedKeyUsageValidator,
-        revoked: &Revoked,
+        revoked: &RevocationIndex,
         at: SystemTime,
-    ) -> Result<Path, VerifyError> {
+    ) -> Result<CertPath, VerifyError> {
         let failed = |e| self.path_error(e, at);
         let algorithms = tls::provider().signature_verification_algorithms.all;
         let leaf = EndEntityCert::try_from(self.leaf).map_err(failed)?;
-        let unrevoked = |path: &VerifiedPath<'_>| {
-            let mut signers = path.intermediate_certificates();
-            if revoked.has_keys() && signers.any(|signer| revoked.signer_der(&signer.der())) {
+        let check_revocation = |verify_path: &VerifiedPath<'_>| {
+            let mut signers = verify_path.intermediate_certificates();
+            if revoked.has_keys() && signers.any(|signer| revoked.is_signer_cert_revoked(&signer.der())) {
                 return Err(webpki::Error::CertRevoked);
             }
             Ok(())
         };
         let time = timestamp::to_tls(at);
-        let path = leaf
-            .verify_for_usage(algorithms, anchors, self.rest, time, usage, None, Some(&unrevoked))
+        let verify_path = leaf
+            .verify_for_usage(algorithms, anchors, self.rest, time, usage, None, Some(&check_revocation))
             .map_err(failed)?;
-        let anchor = anchors.iter().position(|anchor| std::ptr::eq(anchor, path.anchor()));
-        let signers = path.intermediate_certificates().map(|signer| signer.der().into_owned()).collect();
-        Ok(Path { anchor: anchor.unwrap_or(usize::MAX), signers })
+        let anchor = anchors.iter().position(|anchor| std::ptr::eq(anchor, verify_path.anchor()));
+        let signers =
+            verify_path.intermediate_certificates().map(|signer| signer.der().into_owned()).collect();
+        Ok(CertPath { anchor: anchor.unwrap_or(usize::MAX), signers })
     }
 
     /// Checks the leaf's revocation.
-    fn unrevoked(&self, revoked: &Revoked) -> Result<(), VerifyError> {
+    fn check_revocation(&self, revoked: &RevocationIndex) -> Result<(), VerifyError> {
         revoked.check_leaf(&self.id, timestamp::to_unix(self.facts.issued()), || self.facts.key_hash())
     }
 
-    fn unknown(self, bundles: &BundleStore) -> VerifyError {
+    fn unknown_domain_error(self, bundles: &BundleStore) -> VerifyError {
         let (trust_domain, known) = (self.id.trust_domain().clone(), bundles.domains());
         VerifyError::UnknownTrustDomain { id: self.id, trust_domain, known }
     }
 
     /// The time at which to judge the chain: `now`, or the nearest time within the clock slack at which the leaf is
     /// valid.
-    fn moment(&self, now: SystemTime) -> Result<SystemTime, VerifyError> {
+    fn verification_time(&self, now: SystemTime) -> Result<SystemTime, VerifyError> {
         let (id, not_before, not_after) = (&self.id, self.facts.not_before, self.facts.not_after);
         let beyond =
-            |from: SystemTime, to: SystemTime| to.duration_since(from).is_ok_and(|gap| gap > CLOCK_SLACK);
+            |from: SystemTime, to: SystemTime| to.duration_since(from).is_ok_and(|gap| gap > MAX_CLOCK_SKEW);
         if beyond(not_after, now) {
             return Err(VerifyError::Expired { id: id.clone(), not_after, now });
         }
@@ -142,25 +143,26 @@ impl<'a> Presented<'a> {
     }
 }
 
-/// Who presented `chain` (leaf first), if it leads to a root that `bundles` has for the trust domain of its own SPIFFE ID,
-/// may be used for `usage`, is valid at `now`, give or take [`CLOCK_SLACK`], and is not revoked.
+/// Who presented `chain` (leaf first), if it leads to a root that `bundles` has for the trust
+/// domain of its own SPIFFE ID, may be used for `usage`, is valid at `now`, give or take
+/// [`MAX_CLOCK_SKEW`], and is not revoked.
 ///
 /// # Errors
 /// A [`VerifyError`] that says what is wrong.
 pub fn verify_chain(
     bundles: &BundleStore,
     chain: &[CertificateDer<'_>],
-    usage: Usage,
+    usage: CertUsage,
     now: SystemTime,
 ) -> Result<SpiffeId, VerifyError> {
-    let presented = Presented::parse(chain)?;
+    let presented = PresentedChain::parse(chain)?;
     let Some(entry) = bundles.entry(presented.id.trust_domain()) else {
-        return Err(presented.unknown(bundles));
+        return Err(presented.unknown_domain_error(bundles));
     };
-    let at = presented.moment(now)?;
-    presented.path(&entry.anchors, usage.key_usage(), &entry.revoked, at)?;
+    let at = presented.verification_time(now)?;
+    presented.verify_path(&entry.anchors, usage.key_usage(), &entry.revoked, at)?;
     // last, for a stranger shall not learn who is revoked
-    presented.unrevoked(&entry.revoked)?;
+    presented.check_revocation(&entry.revoked)?;
     Ok(presented.id)
 }
 
@@ -177,7 +179,7 @@ pub fn verify_server(
     let id = match rule {
         ServerRule::Fingerprint(pin) => verify_pinned(std::slice::from_ref(pin), None, chain, now)?,
         ServerRule::Pinned { roots, trust_domain } => verify_pinned(roots, Some(trust_domain), chain, now)?,
-        _ => verify_chain(bundles, chain, Usage::Server, now)?,
+        _ => verify_chain(bundles, chain, CertUsage::Server, now)?,
     };
     rule.check(&id)?;
     Ok(id)
@@ -191,7 +193,7 @@ fn verify_pinned(
     chain: &[CertificateDer<'_>],
     now: SystemTime,
 ) -> Result<SpiffeId, VerifyError> {
-    let presented = Presented::parse(chain)?;
+    let presented = PresentedChain::parse(chain)?;
     let id = &presented.id;
     let wrong = || VerifyError::WrongFingerprint { id: id.clone(), expected: hex(pins) };
     let root = presented.rest.iter().find(|cert| pins.contains(&fingerprint(cert))).ok_or_else(wrong)?;
@@ -202,8 +204,8 @@ fn verify_pinned(
         let named = named.map_or_else(|| "no trust domain".into(), |named| named.to_string());
         return Err(refused(format!("it names {named}")));
     }
-    let at = presented.moment(now)?;
-    presented.path(&[anchor], Usage::Server.key_usage(), &Revoked::default(), at)?;
+    let at = presented.verification_time(now)?;
+    presented.verify_path(&[anchor], CertUsage::Server.key_usage(), &RevocationIndex::default(), at)?;
     Ok(presented.id)
 }
 
@@ -217,7 +219,7 @@ fn hex(pins: &[[u8; 32]]) -> String {
 /// # Errors
 /// [`VerifyError::WrongFingerprint`] if no such root is in the chain, and as [`verify_chain`].
 pub fn pinned_bundle(chain: &[CertificateDer<'_>], pin: &[u8; 32]) -> Result<TrustBundle, VerifyError> {
-    let presented = Presented::parse(chain)?;
+    let presented = PresentedChain::parse(chain)?;
     let id = presented.id;
     let root = presented.rest.iter().find(|cert| fingerprint(cert) == *pin);
     let root =
@@ -231,7 +233,7 @@ pub fn pinned_bundle(chain: &[CertificateDer<'_>], pin: &[u8; 32]) -> Result<Tru
 /// # Errors
 /// [`VerifyError::NoCertificate`] or [`VerifyError::NotSpiffe`].
 pub fn peer_id(chain: &[CertificateDer<'_>]) -> Result<SpiffeId, VerifyError> {
-    Ok(Presented::parse(chain)?.id)
+    Ok(PresentedChain::parse(chain)?.id)
 }
 
 /// When the leaf of a chain that has been verified expires.
@@ -239,7 +241,7 @@ pub fn peer_id(chain: &[CertificateDer<'_>]) -> Result<SpiffeId, VerifyError> {
 /// # Errors
 /// As [`peer_id`].
 pub fn not_after(chain: &[CertificateDer<'_>]) -> Result<SystemTime, VerifyError> {
-    Ok(Presented::parse(chain)?.facts.not_after)
+    Ok(PresentedChain::parse(chain)?.facts.not_after)
 }
 
 /// When the leaf of a chain that has been verified was issued, by the clock of the gateway that signed it: what
@@ -248,7 +250,7 @@ pub fn not_after(chain: &[CertificateDer<'_>]) -> Result<SystemTime, VerifyError
 /// # Errors
 /// As [`peer_id`].
 pub fn issued_at(chain: &[CertificateDer<'_>]) -> Result<SystemTime, VerifyError> {
-    Ok(Presented::parse(chain)?.facts.issued())
+    Ok(PresentedChain::parse(chain)?.facts.issued())
 }
 
 #[cfg(test)]

@@ -16,14 +16,14 @@ mod pattern;
 mod stored;
 
 pub use caller::{CallerMatch, SpiffePattern};
-pub use condition::{ClaimName, Conditions, FieldName, ValuePattern};
+pub use condition::{AccessConditions, AccessHeaderName, ClaimName, ValuePattern};
 pub use dry_run::DryRunRefusal;
 pub use issuer::{TokenIssuer, TokenParty};
-pub use keys::{IssuerKeys, KeySet, KeysUri};
-pub use list::List;
+pub use keys::{IssuerKeys, JwksUri, KeySet};
+pub use list::AccessList;
 pub use name::{AccessTarget, PolicyName};
-pub use operation::{AccessPort, HostPattern, MethodName, OperationMatch};
-pub use path::{BadPath, GrpcPattern, PathPattern, RequestPath};
+pub use operation::{AccessHostPattern, AccessPort, MethodName, OperationMatch};
+pub use path::{GrpcPattern, PathPattern, RequestPath, RequestPathError};
 pub use pattern::{DomainPattern, NamePattern};
 
 use crate::ParseError;
@@ -69,13 +69,13 @@ pub struct AccessRule {
     pub action: AccessAction,
     /// The callers, any of which matches.
     #[serde(default)]
-    pub from: Option<List<CallerMatch, 1, { AccessRule::MAX_ENTRIES }>>,
+    pub from: Option<AccessList<CallerMatch, 1, { AccessRule::MAX_ENTRIES }>>,
     /// The operations, any of which matches.
     #[serde(default)]
-    pub to: Option<List<OperationMatch, 1, { AccessRule::MAX_ENTRIES }>>,
+    pub to: Option<AccessList<OperationMatch, 1, { AccessRule::MAX_ENTRIES }>>,
     /// What must hold beside that, all of it.
     #[serde(default)]
-    pub when: Option<Conditions>,
+    pub when: Option<AccessConditions>,
 }
 
 impl AccessRule {
@@ -85,24 +85,24 @@ impl AccessRule {
 
 /// What an access policy says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AccessPolicy(Fields);
+pub struct AccessPolicy(AccessPolicyFields);
 
 /// The rules of a policy.
-type Rules = List<AccessRule, 0, { AccessPolicy::MAX_RULES }>;
+type AccessRuleList = AccessList<AccessRule, 0, { AccessPolicy::MAX_RULES }>;
 /// The issuers that a policy believes.
-type Issuers = List<TokenIssuer, 0, { AccessPolicy::MAX_ISSUERS }>;
+type TokenIssuerList = AccessList<TokenIssuer, 0, { AccessPolicy::MAX_ISSUERS }>;
 
 /// The fields of a policy, as documents have them, before it is known that they fit together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Fields {
+struct AccessPolicyFields {
     service: AccessTarget,
     #[serde(default)]
     mode: AccessMode,
     #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
-    jwt: Issuers,
+    jwt: TokenIssuerList,
     #[serde(default)]
-    rules: Rules,
+    rules: AccessRuleList,
 }
 
 impl AccessPolicy {
@@ -120,8 +120,8 @@ impl AccessPolicy {
     ///
     /// # Errors
     /// The rules are longer than [`AccessPolicy::MAX_SIZE`].
-    pub fn new(service: AccessTarget, mode: AccessMode, rules: Rules) -> Result<Self, ParseError> {
-        Fields { service, mode, jwt: List::default(), rules }.try_into()
+    pub fn new(service: AccessTarget, mode: AccessMode, rules: AccessRuleList) -> Result<Self, ParseError> {
+        AccessPolicyFields { service, mode, jwt: AccessList::default(), rules }.try_into()
     }
 
     /// The services that it is for.
@@ -135,19 +135,19 @@ impl AccessPolicy {
     }
 
     /// Whether a rule asks for the caller's cluster, which its certificate does not say.
-    pub fn asks_for_clusters(&self) -> bool {
+    pub fn matches_on_cluster(&self) -> bool {
         let callers = self.0.rules.iter().filter_map(|rule| rule.from.as_deref()).flatten();
         callers.into_iter().any(|caller| caller.cluster().is_some())
     }
 
     /// Whether a rule denies by a claim [inside of another](ClaimName::is_inner). Earlier releases look for one of just that name, and deny
     /// nobody.
-    pub fn denies_by_inner_claims(&self) -> bool {
+    pub fn denies_by_nested_claims(&self) -> bool {
         let denying = self.0.rules.iter().filter(|rule| rule.action == AccessAction::Deny);
         denying
             .filter_map(|rule| rule.when.as_ref())
-            .flat_map(Conditions::claims)
-            .any(|(name, _)| name.is_inner())
+            .flat_map(AccessConditions::claims)
+            .any(|(name, _)| name.is_nested())
     }
 
     /// Whose tokens of end users its rules believe: they see no claims of others. Each issuer is there once.
@@ -161,20 +161,20 @@ impl AccessPolicy {
     }
 }
 
-impl TryFrom<Fields> for AccessPolicy {
+impl TryFrom<AccessPolicyFields> for AccessPolicy {
     type Error = ParseError;
 
-    fn try_from(fields: Fields) -> Result<Self, ParseError> {
-        let size = fields.jwt.extent() + fields.rules.extent();
+    fn try_from(fields: AccessPolicyFields) -> Result<Self, ParseError> {
+        let size = fields.jwt.approx_size() + fields.rules.approx_size();
         if size > Self::MAX_SIZE {
             let rule = "the rules and key sets of one policy take at most 16384 bytes together: use wildcards, leave certificates (x5c) out \
                         of key sets, or part it into several policies";
             return Err(ParseError::new("access policy", &format!("{size} bytes"), rule));
         }
         let mut seen = BTreeSet::new();
-        if let Some(twice) = fields.jwt.iter().find(|one| !seen.insert(&one.issuer)) {
+        if let Some(duplicate) = fields.jwt.iter().find(|one| !seen.insert(&one.issuer)) {
             let rule = "it is there twice: give all its keys in one key set";
-            return Err(ParseError::new("issuer", twice.issuer.as_str(), rule));
+            return Err(ParseError::new("issuer", duplicate.issuer.as_str(), rule));
         }
         Ok(Self(fields))
     }
@@ -184,36 +184,36 @@ impl TryFrom<Fields> for AccessPolicy {
 const OVERHEAD: usize = 8;
 
 /// How many bytes a part of a rule takes, about.
-trait Extent {
-    fn extent(&self) -> usize;
+trait ApproxSize {
+    fn approx_size(&self) -> usize;
 }
 
-impl<T: Extent, const MIN: usize, const MAX: usize> Extent for List<T, MIN, MAX> {
-    fn extent(&self) -> usize {
-        self.iter().map(Extent::extent).sum()
+impl<T: ApproxSize, const MIN: usize, const MAX: usize> ApproxSize for AccessList<T, MIN, MAX> {
+    fn approx_size(&self) -> usize {
+        self.iter().map(ApproxSize::approx_size).sum()
     }
 }
 
-impl<T: Extent> Extent for Option<T> {
-    fn extent(&self) -> usize {
-        self.as_ref().map_or(0, Extent::extent)
+impl<T: ApproxSize> ApproxSize for Option<T> {
+    fn approx_size(&self) -> usize {
+        self.as_ref().map_or(0, ApproxSize::approx_size)
     }
 }
 
-impl Extent for AccessRule {
-    fn extent(&self) -> usize {
-        OVERHEAD + self.from.extent() + self.to.extent() + self.when.extent()
+impl ApproxSize for AccessRule {
+    fn approx_size(&self) -> usize {
+        OVERHEAD + self.from.approx_size() + self.to.approx_size() + self.when.approx_size()
     }
 }
 
 /// `text` as it is stored, if `fits`; else the error that it is no `what`.
-fn limited_text(
+fn checked_text(
     what: &'static str,
     text: &str,
     rule: &'static str,
-    fits: bool,
+    valid: bool,
 ) -> Result<Box<str>, ParseError> {
-    if fits { Ok(text.into()) } else { Err(ParseError::new(what, text, rule)) }
+    if valid { Ok(text.into()) } else { Err(ParseError::new(what, text, rule)) }
 }
 
 /// The forms of a type that is a text and nothing else: it shows that, and is otherwise as [`text_form`] has it.
@@ -254,8 +254,8 @@ macro_rules! text_form {
             }
         }
 
-        impl crate::access::Extent for $name {
-            fn extent(&self) -> usize {
+        impl crate::access::ApproxSize for $name {
+            fn approx_size(&self) -> usize {
                 crate::access::OVERHEAD + self.to_string().len()
             }
         }

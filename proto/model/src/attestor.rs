@@ -8,12 +8,12 @@ mod issuer;
 mod keys;
 mod stored;
 
-pub use admission::{Admission, InstanceTerms};
+pub use admission::{Admission, InstanceAttributes};
 pub use claim::ClaimValue;
 pub use issuer::PlatformIssuer;
-pub use keys::{Certificates, KeyPlace, KeySource, PlatformKeys, PublicKeys};
+pub use keys::{KeyLocation, KeySource, PemCertificates, PlatformKeys, PublicKeys};
 
-use crate::route::{Few, Span};
+use crate::route::{BoundedVec, RouteDuration};
 use crate::{Label, ServiceName};
 use serde::de::Error as _;
 use serde::ser::Error as _;
@@ -26,7 +26,7 @@ pub struct Attestor {
     pub platform: Platform,
     /// Who may join. Without it, every service account of Kubernetes may, and serve what it likes in its own namespace; instances of a
     /// cloud have to be named.
-    allow: Option<Few<Admission, 1, 256>>,
+    allow: Option<BoundedVec<Admission, 1, 256>>,
 }
 
 /// A platform that says who its workloads are, and how its word is verified.
@@ -49,7 +49,7 @@ pub enum Platform {
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct OciIdentities {
     /// The roots that they lead to.
-    pub certificate_authority: Certificates,
+    pub certificate_authority: PemCertificates,
 }
 
 /// The identity documents that instances of Amazon Web Services have.
@@ -57,10 +57,10 @@ pub struct OciIdentities {
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct AwsDocuments {
     /// The certificates of the regions, whose keys sign them.
-    pub certificates: Certificates,
+    pub certificates: PemCertificates,
     /// For how long after its start an instance may join; without it, always, for a document never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub max_age: Option<Span>,
+    pub max_age: Option<RouteDuration>,
 }
 
 impl Platform {
@@ -85,7 +85,7 @@ impl Platform {
 
     /// By what entries of `allow` select its instances. The first one, whose instances they are, has to be given: the platform vouches
     /// for those of all its customers. There is none for Kubernetes.
-    pub fn terms(&self) -> &'static [&'static str] {
+    pub fn selector_names(&self) -> &'static [&'static str] {
         match self {
             Self::Kubernetes(_) => &[],
             Self::Oci(_) => &["tenancy", "compartment", "instance"],
@@ -115,20 +115,20 @@ impl Attestor {
 
     /// What is said of `account` in `namespace`.
     fn admissions(&self, namespace: &Label, account: &Label) -> impl Iterator<Item = &Admission> {
-        self.allow.iter().flatten().filter(move |admission| admission.is_about(namespace, account))
+        self.allow.iter().flatten().filter(move |admission| admission.matches_account(namespace, account))
     }
 
     /// What is said of an instance that `terms` describe, in the order of the document.
-    pub fn of_instance(&self, terms: &InstanceTerms) -> impl Iterator<Item = &Admission> {
-        let is_cloud = !self.platform.terms().is_empty();
-        self.allow.iter().flatten().filter(move |admission| is_cloud && admission.is_of(terms))
+    pub fn instance_admissions(&self, terms: &InstanceAttributes) -> impl Iterator<Item = &Admission> {
+        let is_cloud = !self.platform.selector_names().is_empty();
+        self.allow.iter().flatten().filter(move |admission| is_cloud && admission.matches_instance(terms))
     }
 }
 
 /// The same, as documents have it.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct Fields {
+struct AttestorFields {
     #[serde(
         default,
         deserialize_with = "PlatformIssuer::kubernetes",
@@ -144,10 +144,10 @@ struct Fields {
     #[serde(default, deserialize_with = "PlatformIssuer::azure", skip_serializing_if = "Option::is_none")]
     azure: Option<PlatformIssuer>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    allow: Option<Few<Admission, 1, 256>>,
+    allow: Option<BoundedVec<Admission, 1, 256>>,
 }
 
-impl From<Attestor> for Fields {
+impl From<Attestor> for AttestorFields {
     fn from(Attestor { platform, allow }: Attestor) -> Self {
         let none = Self { kubernetes: None, oci: None, aws: None, gcp: None, azure: None, allow };
         match platform {
@@ -160,11 +160,11 @@ impl From<Attestor> for Fields {
     }
 }
 
-impl TryFrom<Fields> for Attestor {
+impl TryFrom<AttestorFields> for Attestor {
     type Error = String;
 
-    fn try_from(fields: Fields) -> Result<Self, String> {
-        let Fields { kubernetes, oci, aws, gcp, azure, allow } = fields;
+    fn try_from(fields: AttestorFields) -> Result<Self, String> {
+        let AttestorFields { kubernetes, oci, aws, gcp, azure, allow } = fields;
         let platforms = [
             kubernetes.map(Platform::Kubernetes),
             oci.map(Platform::Oci),
@@ -176,20 +176,20 @@ impl TryFrom<Fields> for Attestor {
         let (Some(platform), None) = (platforms.next(), platforms.next()) else {
             return Err("give exactly one platform: kubernetes, oci, aws, gcp or azure".to_owned());
         };
-        check_terms(&platform, allow.as_ref())?;
+        check_selectors(&platform, allow.as_ref())?;
         Ok(Self { platform, allow })
     }
 }
 
 /// That entries of `allow` select by what `platform` says of its workloads.
-fn check_terms(platform: &Platform, allow: Option<&Few<Admission, 1, 256>>) -> Result<(), String> {
-    let (name, terms) = (platform.name(), platform.terms());
+fn check_selectors(platform: &Platform, allow: Option<&BoundedVec<Admission, 1, 256>>) -> Result<(), String> {
+    let (name, terms) = (platform.name(), platform.selector_names());
     if allow.is_none() && !terms.is_empty() {
         return Err(format!("say in allow which instances of {name} may join, and with which identity"));
     }
     for (at, admission) in allow.into_iter().flatten().enumerate() {
-        let given = |term: &str| admission.terms.iter().any(|(name, _)| *name == term);
-        if let Some((other, _)) = admission.terms.iter().find(|(term, _)| !terms.contains(term)) {
+        let given = |term: &str| admission.selectors.iter().any(|(name, _)| *name == term);
+        if let Some((other, _)) = admission.selectors.iter().find(|(term, _)| !terms.contains(term)) {
             let known = if terms.is_empty() { "namespace, serviceAccount".into() } else { terms.join(", ") };
             return Err(format!("allow[{at}] has {other}, and {name} is selected by: {known}"));
         }
@@ -202,15 +202,15 @@ fn check_terms(platform: &Platform, allow: Option<&Few<Admission, 1, 256>>) -> R
 
 impl Serialize for Attestor {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let fields = Fields::from(self.clone());
+        let fields = AttestorFields::from(self.clone());
         if serializer.is_human_readable() {
             return fields.serialize(serializer);
         }
         let json = match &self.platform {
-            Platform::Kubernetes(PlatformIssuer { keys: PlatformKeys::Written(_), .. }) => {
+            Platform::Kubernetes(PlatformIssuer { keys: PlatformKeys::Inline(_), .. }) => {
                 serde_json::to_string(&fields)
             }
-            _ => serde_json::to_value(&fields).map(|json| stored::written(json, self).to_string()),
+            _ => serde_json::to_value(&fields).map(|json| stored::to_stored(json, self).to_string()),
         };
         serializer.serialize_str(&json.map_err(S::Error::custom)?)
     }
@@ -220,17 +220,16 @@ impl<'de> Deserialize<'de> for Attestor {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if !deserializer.is_human_readable() {
             let json = serde_json::from_str(&String::deserialize(deserializer)?).map_err(D::Error::custom)?;
-            return serde_json::from_value(stored::read(json)).map_err(D::Error::custom);
+            return serde_json::from_value(stored::from_stored(json)).map_err(D::Error::custom);
         }
-        let attestor = Self::try_from(Fields::deserialize(deserializer)?).map_err(D::Error::custom)?;
+        let attestor =
+            Self::try_from(AttestorFields::deserialize(deserializer)?).map_err(D::Error::custom)?;
         let size = serde_json::to_string(&attestor).map_or(0, |json| json.len());
         if size <= Self::MAX_SIZE {
             return Ok(attestor);
         }
-        let most = Self::MAX_SIZE;
-        Err(D::Error::custom(format!(
-            "it takes {size} bytes as JSON: make attestors of at most {most} of it"
-        )))
+        let max = Self::MAX_SIZE;
+        Err(D::Error::custom(format!("it takes {size} bytes as JSON: make attestors of at most {max} of it")))
     }
 }
 

@@ -18,22 +18,22 @@ mod spiffe;
 mod vip;
 
 pub use access::{
-    AccessAction, AccessMode, AccessPolicy, AccessPort, AccessRule, AccessTarget, BadPath, CallerMatch,
-    ClaimName, Conditions, DomainPattern, DryRunRefusal, FieldName, GrpcPattern, HostPattern, IssuerKeys,
-    KeySet, KeysUri, List, MethodName, NamePattern, OperationMatch, PathPattern, PolicyName, RequestPath,
-    SpiffePattern, TokenIssuer, TokenParty, ValuePattern,
+    AccessAction, AccessConditions, AccessHeaderName, AccessHostPattern, AccessList, AccessMode,
+    AccessPolicy, AccessPort, AccessRule, AccessTarget, CallerMatch, ClaimName, DomainPattern, DryRunRefusal,
+    GrpcPattern, IssuerKeys, JwksUri, KeySet, MethodName, NamePattern, OperationMatch, PathPattern,
+    PolicyName, RequestPath, RequestPathError, SpiffePattern, TokenIssuer, TokenParty, ValuePattern,
 };
 pub use address::HostPort;
 pub use attestor::{
-    Admission, Attestor, AwsDocuments, Certificates, ClaimValue, InstanceTerms, KeyPlace, KeySource,
-    OciIdentities, Platform, PlatformIssuer, PlatformKeys, PublicKeys,
+    Admission, Attestor, AwsDocuments, ClaimValue, InstanceAttributes, KeyLocation, KeySource, OciIdentities,
+    PemCertificates, Platform, PlatformIssuer, PlatformKeys, PublicKeys,
 };
 pub use cluster::{ClusterFacts, GatewayFacts, GatewayRole};
 pub use error::ParseError;
 pub use id::{ClusterId, Epoch, NodeId, Revision, ServiceHandle, WorkloadId};
 pub use locality::Locality;
 pub use name::{ClusterName, GatewayName, Label, ServiceName};
-pub use revocation::{Revocation, RevokedSubject, trust_len};
+pub use revocation::{Revocation, RevokedSubject, trust_bundle_len};
 pub use route::{Route, RouteName};
 pub use service::{Health, PortKey, PortSet, Protocol, ServicePort, Transport};
 pub use spiffe::{SpiffeId, SpiffeRole, TrustDomain};

@@ -20,28 +20,29 @@ pub struct Revocation {
 impl Revocation {
     /// The most revocations of one trust domain.
     pub const MAX_PER_DOMAIN: usize = 1024;
-    /// The most bytes that the roots and the revocations of one trust domain may take together, as [`trust_len`] counts them. What
-    /// a cluster says of its trust goes to every gateway and sidecar of every linked cluster, in one message.
+    /// The most bytes that the roots and the revocations of one trust domain may take together, as
+    /// [`trust_bundle_len`] counts them. What a cluster says of its trust goes to every gateway and
+    /// sidecar of every linked cluster, in one message.
     pub const MAX_TRUST_BYTES: usize = 256 * 1024;
 
     /// An upper bound of its size in a message, in bytes, where an integer takes at most 9.
     pub fn encoded_len(&self) -> usize {
         let subject = match &self.subject {
             RevokedSubject::Identity(id) => SCHEME.len() + id.trust_domain().as_str().len() + id.path().len(),
-            RevokedSubject::Key(hash) => KEY.len() + 2 * hash.len(),
+            RevokedSubject::Key(hash) => KEY_PREFIX.len() + 2 * hash.len(),
         };
-        INTEGER + subject + INTEGER
+        MAX_INTEGER_LEN + subject + MAX_INTEGER_LEN
     }
 }
 
 /// An upper bound of how many bytes root certificates (DER) and revocations take together in a message.
-pub fn trust_len<'a>(roots: &[Vec<u8>], revoked: impl IntoIterator<Item = &'a Revocation>) -> usize {
-    let roots: usize = roots.iter().map(|root| INTEGER + root.len()).sum();
+pub fn trust_bundle_len<'a>(roots: &[Vec<u8>], revoked: impl IntoIterator<Item = &'a Revocation>) -> usize {
+    let roots: usize = roots.iter().map(|root| MAX_INTEGER_LEN + root.len()).sum();
     roots + revoked.into_iter().map(Revocation::encoded_len).sum::<usize>()
 }
 
 /// The most bytes that an integer, or a length, takes in a message.
-const INTEGER: usize = 9;
+const MAX_INTEGER_LEN: usize = 9;
 /// What a SPIFFE ID's text begins with.
 const SCHEME: &str = "spiffe://";
 
@@ -56,13 +57,13 @@ pub enum RevokedSubject {
 }
 
 /// What a key's text begins with.
-const KEY: &str = "key:";
+const KEY_PREFIX: &str = "key:";
 
 impl FromStr for RevokedSubject {
     type Err = ParseError;
 
     fn from_str(s: &str) -> Result<Self, ParseError> {
-        let Some(digits) = s.strip_prefix(KEY) else { return Ok(Self::Identity(s.parse()?)) };
+        let Some(digits) = s.strip_prefix(KEY_PREFIX) else { return Ok(Self::Identity(s.parse()?)) };
         hex32(digits).map(Self::Key).ok_or_else(|| {
             ParseError::new(
                 "revoked key",
@@ -78,7 +79,7 @@ impl fmt::Display for RevokedSubject {
         match self {
             Self::Identity(id) => write!(f, "{id}"),
             Self::Key(hash) => {
-                f.write_str(KEY)?;
+                f.write_str(KEY_PREFIX)?;
                 hash.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
             }
         }
@@ -149,7 +150,7 @@ mod tests {
             assert_eq!(revocation.encoded_len(), revocation.subject.to_string().len() + 18);
         }
         assert_eq!(
-            trust_len(&[vec![0; 100], vec![0; 5]], [&id, &key]),
+            trust_bundle_len(&[vec![0; 100], vec![0; 5]], [&id, &key]),
             123 + id.encoded_len() + key.encoded_len()
         );
     }

@@ -8,10 +8,8 @@
 //! registry's log, a whole route is written as its JSON. What one field says wrongly is told at that field, what several say together at
 //! the rule that they stand in.
 
-mod amount;
 mod backend;
 mod bounded;
-mod checked;
 mod cors;
 mod filter_list;
 mod filters;
@@ -21,29 +19,31 @@ mod matches;
 mod parent;
 mod retry;
 mod rule;
+mod strings;
 #[cfg(test)]
 mod tests;
-mod text;
+mod units;
+mod validate;
 
-pub use amount::{Percent, Span};
 pub use backend::{BackendRef, Weight};
-pub use bounded::{Few, OutOfBounds, Within};
+pub use bounded::{BoundedU32, BoundedVec, OutOfBoundsError};
 pub use cors::Cors;
 pub use filter_list::Filters;
 pub use filters::{
-    Abort, Delay, Fault, HeaderModifier, HeaderValue, Mirror, PathModifier, Redirect, RedirectStatus,
-    Rewrite, Scheme,
+    FaultAbort, FaultDelay, FaultInjection, HeaderEntry, HeaderModifier, PathModifier, RedirectScheme,
+    RedirectStatus, RequestMirror, RequestRedirect, UrlRewrite,
 };
 pub use grpc::{GrpcCode, GrpcMethodMatch};
-pub use limits::{CircuitBreaker, RateLimit, RatePer, SessionAffinity, SuccessRate};
-pub use matches::{FieldMatch, HeaderMatch, MethodMatch, PathMatch, QueryMatch, RouteMatch, Test};
+pub use limits::{CircuitBreaker, RateLimit, RateLimitScope, SessionAffinity, SuccessRate};
+pub use matches::{FieldMatch, HeaderMatch, MethodMatch, PathMatch, QueryMatch, RouteMatch, ValueMatch};
 pub use parent::{ParentRef, RouteCaller};
-pub use retry::{Hedge, Retry, RetryBudget, RetryOn, Timeouts};
-pub use rule::Rule;
-pub use text::{
+pub use retry::{HedgePolicy, RetryBudgetSpec, RetryOn, RetryPolicy, RouteTimeouts};
+pub use rule::RouteRule;
+pub use strings::{
     AbsolutePath, CookieKey, CorsMethod, EditableHeader, GrpcName, HeaderKey, HeaderText, HostPattern,
     Hostname, HttpMethod, OriginPattern, Pattern, QueryKey,
 };
+pub use units::{Percent, RouteDuration};
 
 use crate::{ParseError, ServiceName};
 use serde::de::Error as _;
@@ -86,12 +86,12 @@ impl fmt::Debug for RouteName {
 #[serde(remote = "Self", deny_unknown_fields, rename_all = "camelCase")]
 pub struct Route {
     /// The services that it is for.
-    pub parent_refs: Few<ParentRef, 1, 16>,
+    pub parent_refs: BoundedVec<ParentRef, 1, 16>,
     /// The hosts that it is for, by what clients name; without any, all.
     #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
-    pub hostnames: Few<HostPattern, 0, 16>,
+    pub hostnames: BoundedVec<HostPattern, 0, 16>,
     /// What becomes of the requests. What matches no rule of any route of a service is answered with 404.
-    pub rules: Few<Rule, 1, 64>,
+    pub rules: BoundedVec<RouteRule, 1, 64>,
 }
 
 impl Route {
@@ -122,12 +122,12 @@ impl Route {
     }
 
     /// Whether a rule says who counts its requests, which releases before that cannot read.
-    pub fn says_who_counts(&self) -> bool {
+    pub fn has_rate_limit_scope(&self) -> bool {
         self.rules.iter().any(|rule| rule.rate_limit.is_some_and(|limit| limit.per.is_some()))
     }
 
     /// Whether it says more than the first release can read.
-    pub fn is_of_later_release(&self) -> bool {
+    pub fn needs_later_release(&self) -> bool {
         *self != self.for_first_release()
     }
 
@@ -136,7 +136,7 @@ impl Route {
     pub fn for_first_release(&self) -> Self {
         let mut route = self.clone();
         for parent in route.parent_refs.iter_mut() {
-            parent.from = Few::default();
+            parent.from = BoundedVec::default();
         }
         for rule in route.rules.iter_mut() {
             rule.filters.cors = None;
@@ -159,52 +159,54 @@ impl Route {
         Some(Self { parent_refs, ..self.clone() })
     }
 
-    fn mistakes(&self) -> Vec<String> {
+    fn validation_errors(&self) -> Vec<String> {
         let matches = || self.rules.iter().flat_map(|rule| &rule.matches);
         let faults =
             self.rules.iter().filter_map(|rule| rule.filters.fault.as_ref()).flat_map(|fault| &fault.headers);
-        let in_faults = faults.filter(|header| matches!(header.test, Test::Pattern(_))).count();
-        let patterns = matches().map(RouteMatch::patterns).sum::<usize>() + in_faults;
-        let mut mistakes = Vec::new();
+        let in_faults = faults.filter(|header| matches!(header.test, ValueMatch::Pattern(_))).count();
+        let patterns = matches().map(RouteMatch::regex_count).sum::<usize>() + in_faults;
+        let mut validation_errors = Vec::new();
         for (what, count, max) in [
             ("matches", matches().count(), Self::MAX_MATCHES),
             ("regular expressions", patterns, Self::MAX_PATTERNS),
         ] {
             if count > max {
-                mistakes.push(format!(
+                validation_errors.push(format!(
                     "its rules have {count} {what} together: give at most {max}, or make two routes of it"
                 ));
             }
         }
         let size = self.to_json().map_or(0, |json| json.len());
         if size > Self::MAX_SIZE {
-            mistakes.push(format!(
+            validation_errors.push(format!(
                 "it takes {size} bytes as JSON: make routes of at most {} of it",
                 Self::MAX_SIZE
             ));
         }
         let mut names = BTreeSet::new();
-        let twice =
+        let duplicates =
             self.rules.iter().filter_map(|rule| rule.name.as_ref()).filter(|name| !names.insert(*name));
-        mistakes.extend(twice.map(|name| format!("two rules are called {name}: rename one")));
-        if self.rules.iter().any(Rule::counts_clients) && !self.parent_refs.iter().all(ParentRef::is_for_all)
+        validation_errors.extend(duplicates.map(|name| format!("two rules are called {name}: rename one")));
+        if self.rules.iter().any(RouteRule::has_per_client_limit)
+            && !self.parent_refs.iter().all(ParentRef::is_for_all)
         {
             let cause =
                 "rateLimit.per: client counts all callers of the service: take from out of parentRefs";
-            mistakes.push(cause.to_owned());
+            validation_errors.push(cause.to_owned());
         }
-        if self.rules.iter().any(|rule| rule.counts_clients() && !self.leads_home(rule)) {
+        if self.rules.iter().any(|rule| rule.has_per_client_limit() && !self.targets_parent(rule)) {
             let cause = "rateLimit.per: client counts at the services of parentRefs, and a rule with it sends all requests to others: limit \
                          clients in a route of those";
-            mistakes.push(cause.to_owned());
+            validation_errors.push(cause.to_owned());
         }
-        mistakes
+        validation_errors
     }
 
     /// Whether `rule` sends requests to a service that the route is for.
-    fn leads_home(&self, rule: &Rule) -> bool {
-        let home = |backend: &BackendRef| self.parent_refs.iter().any(|parent| parent.name == backend.name);
-        rule.backend_refs.is_empty() || rule.backend_refs.iter().any(home)
+    fn targets_parent(&self, rule: &RouteRule) -> bool {
+        let is_parent =
+            |backend: &BackendRef| self.parent_refs.iter().any(|parent| parent.name == backend.name);
+        rule.backend_refs.is_empty() || rule.backend_refs.iter().any(is_parent)
     }
 }
 
@@ -223,7 +225,11 @@ impl<'de> Deserialize<'de> for Route {
             return Self::from_json(&String::deserialize(deserializer)?).map_err(D::Error::custom);
         }
         let route = Self::deserialize(deserializer)?;
-        let mistakes = route.mistakes();
-        if mistakes.is_empty() { Ok(route) } else { Err(D::Error::custom(mistakes.join("; "))) }
+        let validation_errors = route.validation_errors();
+        if validation_errors.is_empty() {
+            Ok(route)
+        } else {
+            Err(D::Error::custom(validation_errors.join("; ")))
+        }
     }
 }

@@ -60,7 +60,7 @@ impl Protocol {
     }
 
     /// Whether requests of HTTP are looked for there, one by one.
-    pub fn has_requests(self) -> bool {
+    pub fn may_carry_http(self) -> bool {
         matches!(self, Self::Tcp | Self::Http | Self::Grpc)
     }
 }
@@ -162,11 +162,11 @@ impl PortSet {
     /// The same ports as `declared`: where this set says no more than that a port is of TCP, it speaks what is declared for it.
     #[must_use]
     pub fn as_declared(&self, declared: &Self) -> Self {
-        let spoken = |(key, &protocol): (&PortKey, &Protocol)| {
+        let resolve = |(key, &protocol): (&PortKey, &Protocol)| {
             let open = protocol == Protocol::default();
             (*key, declared.protocol(*key).filter(|_| open).unwrap_or(protocol))
         };
-        Self(self.0.iter().map(spoken).collect())
+        Self(self.0.iter().map(resolve).collect())
     }
 
     /// The ports in ascending order.

@@ -1,25 +1,29 @@
 //! Access policies, compiled for one service and decided.
 //!
 //! - A rule that denies wins over every rule that allows.
-//! - Once an enforced policy names the service, what no rule allows is refused. A service without one is open to all that may reach it.
-//! - Policies in dry-run mode never change the outcome; [`Verdict::rehearsed`] says what it would be if they were enforced, too.
+//! - Once an enforced policy names the service, what no rule allows is refused. A service without
+//!   one is open to all that may reach it.
+//! - Policies in dry-run mode never change the outcome; [`AccessDecision::dry_run`] says what it
+//!   would be if they were enforced, too.
 //!
-//! **What is not known decides against the caller.** A rule asks for more than a connection tells: the path of a request, a claim of its
-//! end user. Where no request is known ([`Operation::Opaque`]), a rule that allows only some requests allows nothing, and one that denies
-//! some requests denies everything that it could be about: they cannot be ruled out in bytes that nobody reads. The same holds for what
-//! applications read in different ways: `/ADMIN` is not `/admin`, so that a rule for `/admin` does not allow it; but some applications
-//! take one for the other, so that such a rule denies it.
+//! **What is not known decides against the caller.** A rule asks for more than a connection tells:
+//! the path of a request, a claim of its end user. Where no request is known
+//! ([`Operation::Opaque`]), a rule that allows only some requests allows nothing, and one that
+//! denies some requests denies everything that it could be about: they cannot be ruled out in bytes
+//! that nobody reads. The same holds for what applications read in different ways: `/ADMIN` is not
+//! `/admin`, so that a rule for `/admin` does not allow it; but some applications take one for the
+//! other, so that such a rule denies it.
 //!
-//! When a stream for requests opens, [`Operation::Opening`] asks whether any request of this caller could be allowed. Each request is
-//! then asked about on its own, with [`Operation::Request`].
+//! When a stream for requests opens, [`Operation::Opening`] asks whether any request of this caller
+//! could be allowed. Each request is then asked about on its own, with [`Operation::Request`].
 
 mod claims;
 mod matching;
 mod request;
-mod truth;
+mod tristate;
 
-pub use claims::{Claims, claims_of};
-pub use request::{Operation, Request};
+pub use claims::{Claims, flatten_claims};
+pub use request::{AccessRequest, Operation};
 
 use causeway_model::{
     AccessAction, AccessMode, AccessPolicy, ClusterName, PolicyName, ServiceName, SpiffeId, SpiffeRole,
@@ -29,7 +33,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use truth::Truth;
+use tristate::Tristate;
 
 /// Who calls, by the certificate of the connection. Make it once for each connection.
 #[derive(Clone, Debug)]
@@ -57,7 +61,7 @@ impl Caller {
 }
 
 /// The cluster of each trust domain.
-pub type Clusters = BTreeMap<TrustDomain, ClusterName>;
+pub type ClustersByDomain = BTreeMap<TrustDomain, ClusterName>;
 
 /// A rule of a policy, for logs and answers: shown as `POLICY rule 0 (deny)`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -79,7 +83,7 @@ impl fmt::Display for RuleRef {
 /// An outcome and what decided it.
 #[must_use]
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Ruling {
+pub enum AccessOutcome {
     /// No policy names the service: everybody may.
     Open,
     /// This rule allows it, and none denies.
@@ -90,14 +94,14 @@ pub enum Ruling {
     NotAllowed(Vec<PolicyName>),
 }
 
-impl Ruling {
+impl AccessOutcome {
     /// Whether the caller may.
     pub fn is_allowed(&self) -> bool {
         matches!(self, Self::Open | Self::Allowed(_))
     }
 
     /// What callers of other clusters are told: the policy, but not what is in it.
-    pub fn told_abroad(&self) -> String {
+    pub fn external_message(&self) -> String {
         match self {
             Self::Denied(rule) => format!("denied by access policy {}", rule.policy),
             other => other.to_string(),
@@ -113,7 +117,7 @@ impl Ruling {
     }
 }
 
-impl fmt::Display for Ruling {
+impl fmt::Display for AccessOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Open => f.write_str("allowed: no access policy is enforced for the service"),
@@ -121,18 +125,18 @@ impl fmt::Display for Ruling {
             Self::Denied(rule) => write!(f, "denied by access policy {rule}"),
             Self::NotAllowed(policies) => {
                 let s = if policies.len() == 1 { "access policy" } else { "the access policies" };
-                write!(f, "denied: no rule of {s} {} allows it", listed(policies))
+                write!(f, "denied: no rule of {s} {} allows it", format_names(policies))
             }
         }
     }
 }
 
 /// The first few of `policies`, and how many more there are.
-fn listed(policies: &[PolicyName]) -> String {
-    const MOST: usize = 8;
-    let mut text = policies.iter().take(MOST).map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    if policies.len() > MOST {
-        text.push_str(&format!(" and {} more", policies.len() - MOST));
+fn format_names(policies: &[PolicyName]) -> String {
+    const MAX_SHOWN: usize = 8;
+    let mut text = policies.iter().take(MAX_SHOWN).map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    if policies.len() > MAX_SHOWN {
+        text.push_str(&format!(" and {} more", policies.len() - MAX_SHOWN));
     }
     text
 }
@@ -140,22 +144,22 @@ fn listed(policies: &[PolicyName]) -> String {
 /// What the policies of a service say to one operation of one caller.
 #[must_use]
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verdict {
+pub struct AccessDecision {
     /// What holds.
-    pub ruling: Ruling,
+    pub outcome: AccessOutcome,
     /// What would hold if the policies in dry-run mode were enforced, too; nothing when there is none.
-    pub rehearsed: Option<Ruling>,
+    pub dry_run: Option<AccessOutcome>,
 }
 
-impl Verdict {
+impl AccessDecision {
     /// Whether the caller may.
     pub fn is_allowed(&self) -> bool {
-        self.ruling.is_allowed()
+        self.outcome.is_allowed()
     }
 
     /// How a dry run ends that would refuse what is allowed.
-    pub fn would_refuse(&self) -> Option<&Ruling> {
-        self.rehearsed.as_ref().filter(|rehearsed| self.is_allowed() && !rehearsed.is_allowed())
+    pub fn dry_run_denial(&self) -> Option<&AccessOutcome> {
+        self.dry_run.as_ref().filter(|dry_run| self.is_allowed() && !dry_run.is_allowed())
     }
 }
 
@@ -163,14 +167,14 @@ impl Verdict {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessRules {
     policies: Vec<(PolicyName, Arc<AccessPolicy>)>,
-    clusters: Arc<Clusters>,
+    clusters: Arc<ClustersByDomain>,
     reads_paths: bool,
 }
 
 /// What the rules of some policies have said so far: the first that denies, and the first that allows.
 #[derive(Default)]
-struct Tally<'a> {
-    named: bool,
+struct RuleMatches<'a> {
+    has_policy: bool,
     denies: Option<(&'a PolicyName, usize)>,
     allows: Option<(&'a PolicyName, usize)>,
 }
@@ -178,10 +182,10 @@ struct Tally<'a> {
 impl AccessRules {
     /// Those of `policies` that are for `service`. Callers of a trust domain that `clusters` does not have are of an unknown cluster:
     /// rules that ask for it do not allow them, and deny them.
-    pub fn of_service<'a>(
+    pub fn for_service<'a>(
         service: &ServiceName,
         policies: impl IntoIterator<Item = (&'a PolicyName, &'a Arc<AccessPolicy>)>,
-        clusters: Arc<Clusters>,
+        clusters: Arc<ClustersByDomain>,
     ) -> Self {
         let own = policies.into_iter().filter(|(_, policy)| policy.service().covers(service));
         let mut policies: Vec<_> = own.map(|(name, policy)| (name.clone(), Arc::clone(policy))).collect();
@@ -201,9 +205,9 @@ impl AccessRules {
     }
 
     /// The policies that believe issuers of tokens, those in dry-run mode included.
-    pub fn believers(&self) -> impl Iterator<Item = (&PolicyName, &AccessPolicy)> {
-        let believe = |(_, policy): &&(PolicyName, Arc<AccessPolicy>)| !policy.issuers().is_empty();
-        self.policies.iter().filter(believe).map(|(name, policy)| (name, &**policy))
+    pub fn jwt_policies(&self) -> impl Iterator<Item = (&PolicyName, &AccessPolicy)> {
+        let has_issuers = |(_, policy): &&(PolicyName, Arc<AccessPolicy>)| !policy.issuers().is_empty();
+        self.policies.iter().filter(has_issuers).map(|(name, policy)| (name, &**policy))
     }
 
     /// Whether no policy is for the service, not even in dry-run mode.
@@ -212,15 +216,15 @@ impl AccessRules {
     }
 
     /// May `caller` do `operation`?
-    pub fn decide(&self, caller: &Caller, operation: &Operation<'_>) -> Verdict {
-        let (mut enforced, mut all) = (Tally::default(), Tally::default());
+    pub fn decide(&self, caller: &Caller, operation: &Operation<'_>) -> AccessDecision {
+        let (mut enforced, mut all) = (RuleMatches::default(), RuleMatches::default());
         let cluster = self.clusters.get(caller.id.trust_domain());
-        let mut rehearses = false;
+        let mut has_dry_run = false;
         for (name, policy) in &self.policies {
-            let decides = policy.mode() == AccessMode::Enforce;
-            rehearses |= !decides;
-            all.named = true;
-            enforced.named |= decides;
+            let is_enforced = policy.mode() == AccessMode::Enforce;
+            has_dry_run |= !is_enforced;
+            all.has_policy = true;
+            enforced.has_policy |= is_enforced;
             for (index, rule) in policy.rules().iter().enumerate() {
                 if !applies(
                     rule.action,
@@ -230,14 +234,14 @@ impl AccessRules {
                     continue;
                 }
                 all.add(rule.action, name, index);
-                if decides {
+                if is_enforced {
                     enforced.add(rule.action, name, index);
                 }
             }
         }
-        Verdict {
-            ruling: enforced.ruling(|| self.names(|policy| policy.mode() == AccessMode::Enforce)),
-            rehearsed: rehearses.then(|| all.ruling(|| self.names(|_| true))),
+        AccessDecision {
+            outcome: enforced.outcome(|| self.names(|policy| policy.mode() == AccessMode::Enforce)),
+            dry_run: has_dry_run.then(|| all.outcome(|| self.names(|_| true))),
         }
     }
 
@@ -249,16 +253,18 @@ impl AccessRules {
 }
 
 /// Whether a rule counts that matches as far as `truth` says.
-fn applies(action: AccessAction, truth: Truth, operation: &Operation<'_>) -> bool {
+fn applies(action: AccessAction, truth: Tristate, operation: &Operation<'_>) -> bool {
     match (action, operation) {
         // what the rule is about may still come
         (AccessAction::Allow, Operation::Opening { .. })
-        | (AccessAction::Deny, Operation::Opaque { .. } | Operation::Request { .. }) => truth >= Truth::Maybe,
-        (AccessAction::Deny, Operation::Opening { .. }) | (AccessAction::Allow, _) => truth == Truth::Yes,
+        | (AccessAction::Deny, Operation::Opaque { .. } | Operation::Request { .. }) => {
+            truth >= Tristate::Maybe
+        }
+        (AccessAction::Deny, Operation::Opening { .. }) | (AccessAction::Allow, _) => truth == Tristate::Yes,
     }
 }
 
-impl<'a> Tally<'a> {
+impl<'a> RuleMatches<'a> {
     fn add(&mut self, action: AccessAction, policy: &'a PolicyName, index: usize) {
         let first = match action {
             AccessAction::Allow => &mut self.allows,
@@ -268,14 +274,14 @@ impl<'a> Tally<'a> {
     }
 
     /// What follows; `policies` are those that were asked.
-    fn ruling(&self, policies: impl FnOnce() -> Vec<PolicyName>) -> Ruling {
+    fn outcome(&self, policies: impl FnOnce() -> Vec<PolicyName>) -> AccessOutcome {
         let rule =
             |(policy, index): (&PolicyName, usize), action| RuleRef { policy: policy.clone(), index, action };
         match (self.denies, self.allows) {
-            _ if !self.named => Ruling::Open,
-            (Some(first), _) => Ruling::Denied(rule(first, AccessAction::Deny)),
-            (None, Some(first)) => Ruling::Allowed(rule(first, AccessAction::Allow)),
-            (None, None) => Ruling::NotAllowed(policies()),
+            _ if !self.has_policy => AccessOutcome::Open,
+            (Some(first), _) => AccessOutcome::Denied(rule(first, AccessAction::Deny)),
+            (None, Some(first)) => AccessOutcome::Allowed(rule(first, AccessAction::Allow)),
+            (None, None) => AccessOutcome::NotAllowed(policies()),
         }
     }
 }

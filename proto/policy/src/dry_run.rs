@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// The rule that denies, if one does, and whom.
-type Which = (Option<(PolicyName, u16)>, SpiffeId);
+type DryRunKey = (Option<(PolicyName, u16)>, SpiffeId);
 
 #[derive(Debug)]
-struct Count {
+struct DryRunEntry {
     count: u64,
     at: Instant,
     last: String,
@@ -17,18 +17,18 @@ struct Count {
 
 /// Counts of [`DryRunRefusal`]s by service, rule and caller.
 #[derive(Debug)]
-pub struct DryRunTally {
-    most: usize,
-    most_of_service: usize,
-    services: BTreeMap<ServiceName, BTreeMap<Which, Count>>,
+pub struct DryRunCounter {
+    max_entries: usize,
+    max_per_service: usize,
+    services: BTreeMap<ServiceName, BTreeMap<DryRunKey, DryRunEntry>>,
     others: u64,
 }
 
-impl DryRunTally {
+impl DryRunCounter {
     /// One that tells at most `most` callers apart, and `most_of_service` of one service, so that no service takes the room of all; of the
     /// rest it knows only how many there were.
-    pub fn new(most: usize, most_of_service: usize) -> Self {
-        Self { most, most_of_service, services: BTreeMap::new(), others: 0 }
+    pub fn new(max_entries: usize, max_per_service: usize) -> Self {
+        Self { max_entries, max_per_service, services: BTreeMap::new(), others: 0 }
     }
 
     /// Counts `refusal`, which was told `now`.
@@ -38,18 +38,18 @@ impl DryRunTally {
         last.truncate(last.floor_char_boundary(DryRunRefusal::MAX_LAST));
         // it comes from peers, who would else decide how much is kept
         last.shrink_to_fit();
-        let which = (rule, caller);
+        let key = (rule, caller);
         let all: usize = self.services.values().map(BTreeMap::len).sum();
         let known = self.services.get_mut(&service);
-        if let Some(row) = known.and_then(|known| known.get_mut(&which)) {
+        if let Some(row) = known.and_then(|known| known.get_mut(&key)) {
             row.count = row.count.saturating_add(count);
             if at >= row.at {
                 (row.at, row.last) = (at, last);
             }
-        } else if all < self.most
-            && self.services.get(&service).map_or(0, BTreeMap::len) < self.most_of_service
+        } else if all < self.max_entries
+            && self.services.get(&service).map_or(0, BTreeMap::len) < self.max_per_service
         {
-            self.services.entry(service).or_default().insert(which, Count { count, at, last });
+            self.services.entry(service).or_default().insert(key, DryRunEntry { count, at, last });
         } else {
             self.add_others(count);
         }
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn the_same_is_counted_together_with_the_newest_word() {
-        let (now, mut tally) = (Instant::now(), DryRunTally::new(9, 9));
+        let (now, mut tally) = (Instant::now(), DryRunCounter::new(9, 9));
         assert!(tally.is_empty());
         for (caller, count, ago) in [(1, 2, 50), (1, 3, 90), (2, 1, 70), (1, u64::MAX, 60)] {
             tally.add(now, refusal("pay.shop", caller, count, ago));
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn whatever_comes_the_memory_is_bounded_and_no_service_takes_all_of_it() {
-        let (now, mut tally) = (Instant::now(), DryRunTally::new(6, 4));
+        let (now, mut tally) = (Instant::now(), DryRunCounter::new(6, 4));
         (0..100).for_each(|caller| tally.add(now, refusal("pay.shop", caller, 1, 0)));
         (0..3).for_each(|caller| tally.add(now, refusal("db.shop", caller, 5, 0)));
         tally.add(now, refusal("pay.shop", 1, 1, 0));

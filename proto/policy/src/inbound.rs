@@ -1,6 +1,6 @@
 //! The inbound decision of a sidecar: may this caller do that on this service?
 
-use crate::{AccessRules, Caller, ExportSet, Operation, Ruling, Verdict};
+use crate::{AccessDecision, AccessOutcome, AccessRules, Caller, ExportSet, Operation};
 use causeway_model::{
     AccessMode, AccessPolicy, PolicyName, PortKey, PortSet, Protocol, ServiceName, SpiffeId, SpiffeRole,
     TokenIssuer, TrustDomain,
@@ -70,7 +70,7 @@ pub enum RefuseReason {
         /// What was asked for.
         service: ServiceName,
         /// Which rule decided.
-        ruling: Ruling,
+        ruling: AccessOutcome,
     },
 }
 
@@ -92,26 +92,26 @@ impl RefuseReason {
 /// What is said to one operation of one caller.
 #[must_use]
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Judgement {
+pub struct InboundDecision {
     /// Why it is refused; nothing when it is allowed.
     pub refused: Option<RefuseReason>,
     /// What the access policies say, if it came so far that they were asked.
-    pub verdict: Option<Verdict>,
+    pub access: Option<AccessDecision>,
 }
 
-impl Judgement {
+impl InboundDecision {
     /// True when it is allowed.
     pub fn is_allowed(&self) -> bool {
         self.refused.is_none()
     }
 
     /// How a dry run of access policies ends that would refuse what is allowed.
-    pub fn would_refuse(&self) -> Option<&Ruling> {
-        self.verdict.as_ref().and_then(Verdict::would_refuse)
+    pub fn dry_run_denial(&self) -> Option<&AccessOutcome> {
+        self.access.as_ref().and_then(AccessDecision::dry_run_denial)
     }
 
     fn refused(reason: RefuseReason) -> Self {
-        Self { refused: Some(reason), verdict: None }
+        Self { refused: Some(reason), access: None }
     }
 }
 
@@ -152,65 +152,75 @@ impl InboundPolicy {
     }
 
     /// The access policies of `service` that believe issuers of tokens.
-    pub fn believers(&self, service: &ServiceName) -> impl Iterator<Item = (&PolicyName, &AccessPolicy)> {
-        self.access.get(service).into_iter().flat_map(AccessRules::believers)
+    pub fn jwt_policies(&self, service: &ServiceName) -> impl Iterator<Item = (&PolicyName, &AccessPolicy)> {
+        self.access.get(service).into_iter().flat_map(AccessRules::jwt_policies)
     }
 
     /// The issuers of tokens that some access policy believes, each as often as it is named.
     pub fn issuers(&self) -> impl Iterator<Item = &TokenIssuer> {
-        self.access.values().flat_map(AccessRules::believers).flat_map(|(_, policy)| policy.issuers())
+        self.access.values().flat_map(AccessRules::jwt_policies).flat_map(|(_, policy)| policy.issuers())
     }
 
     /// May `caller`, whose identity is proved, do `operation` on `service`?
     ///
     /// A caller of another trust domain learns nothing of a service that is not exported to it: not its ports, nor whether it is
     /// served here.
-    pub fn judge(&self, caller: &Caller, service: &ServiceName, operation: &Operation<'_>) -> Judgement {
-        if let Err(reason) = self.admit(caller, service, operation.port()) {
-            return Judgement::refused(reason);
+    pub fn authorize(
+        &self,
+        caller: &Caller,
+        service: &ServiceName,
+        operation: &Operation<'_>,
+    ) -> InboundDecision {
+        if let Err(reason) = self.check_reachable(caller, service, operation.port()) {
+            return InboundDecision::refused(reason);
         }
         let (port, opaque) = (operation.port(), matches!(operation, Operation::Opaque { .. }));
         // what is said to be a request there would get round the rules for opaque bytes
-        if !opaque && !self.has_requests(service, port) {
-            return Judgement::refused(RefuseReason::NoRequests { service: service.clone(), port });
+        if !opaque && !self.may_carry_http(service, port) {
+            return InboundDecision::refused(RefuseReason::NoRequests { service: service.clone(), port });
         }
         let Some(rules) = self.access.get(service) else {
-            return Judgement::refused(RefuseReason::PolicyUnknown { service: service.clone() });
+            return InboundDecision::refused(RefuseReason::PolicyUnknown { service: service.clone() });
         };
-        if opaque && self.hides_tokens(service, port) {
-            let ruling = Ruling::NotAllowed(self.enforced_believers(service).cloned().collect());
+        if opaque && self.requires_jwt_inspection(service, port) {
+            let ruling = AccessOutcome::NotAllowed(self.enforced_jwt_policies(service).cloned().collect());
             let (caller, service) = (caller.id().clone(), service.clone());
-            return Judgement::refused(RefuseReason::Denied { caller, service, ruling });
+            return InboundDecision::refused(RefuseReason::Denied { caller, service, ruling });
         }
-        let verdict = rules.decide(caller, operation);
-        let refused = (!verdict.is_allowed()).then(|| RefuseReason::Denied {
+        let decision = rules.decide(caller, operation);
+        let refused = (!decision.is_allowed()).then(|| RefuseReason::Denied {
             caller: caller.id().clone(),
             service: service.clone(),
-            ruling: verdict.ruling.clone(),
+            ruling: decision.outcome.clone(),
         });
-        Judgement { refused, verdict: Some(verdict) }
+        InboundDecision { refused, access: Some(decision) }
     }
 
     /// Whether requests at `port` bring tokens that are looked at, which those in opaque bytes would pass by. Only a port that says that it
     /// is opaque has none: what a caller's sidecar takes for opaque bytes, the application may take for a request.
-    fn hides_tokens(&self, service: &ServiceName, port: PortKey) -> bool {
-        self.has_requests(service, port) && self.enforced_believers(service).next().is_some()
+    fn requires_jwt_inspection(&self, service: &ServiceName, port: PortKey) -> bool {
+        self.may_carry_http(service, port) && self.enforced_jwt_policies(service).next().is_some()
     }
 
     /// The policies of `service` that decide, and believe issuers of tokens.
-    fn enforced_believers(&self, service: &ServiceName) -> impl Iterator<Item = &PolicyName> {
-        let enforced = self.believers(service).filter(|(_, policy)| policy.mode() == AccessMode::Enforce);
+    fn enforced_jwt_policies(&self, service: &ServiceName) -> impl Iterator<Item = &PolicyName> {
+        let enforced = self.jwt_policies(service).filter(|(_, policy)| policy.mode() == AccessMode::Enforce);
         enforced.map(|(name, _)| name)
     }
 
     /// Whether requests are looked for at `port`.
-    fn has_requests(&self, service: &ServiceName, port: PortKey) -> bool {
+    fn may_carry_http(&self, service: &ServiceName, port: PortKey) -> bool {
         let protocol = self.served.get(service).and_then(|ports| ports.protocol(port));
-        protocol.is_some_and(Protocol::has_requests)
+        protocol.is_some_and(Protocol::may_carry_http)
     }
 
     /// Whether the service is there for `caller` at all.
-    fn admit(&self, caller: &Caller, service: &ServiceName, port: PortKey) -> Result<(), RefuseReason> {
+    fn check_reachable(
+        &self,
+        caller: &Caller,
+        service: &ServiceName,
+        port: PortKey,
+    ) -> Result<(), RefuseReason> {
         if !matches!(caller.role(), SpiffeRole::Workload { .. }) {
             return Err(RefuseReason::NotAWorkload { peer: caller.id().clone() });
         }
@@ -232,7 +242,7 @@ impl InboundPolicy {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Claims, Request};
+    use crate::{AccessRequest, Claims};
     use causeway_model::ServicePort;
     use http::{HeaderMap, Method, Uri};
     use proptest::prelude::*;
@@ -264,7 +274,7 @@ mod tests {
     /// The reason why a stream of opaque bytes is refused; nothing when it is not.
     fn refused(policy: &InboundPolicy, peer: &str, name: &str, port: PortKey) -> Option<RefuseReason> {
         let caller = Caller::new(peer.parse().unwrap());
-        policy.judge(&caller, &service(name), &Operation::Opaque { port }).refused
+        policy.authorize(&caller, &service(name), &Operation::Opaque { port }).refused
     }
 
     #[test]
@@ -311,12 +321,12 @@ mod tests {
             (Method::POST, Uri::from_static("/"), HeaderMap::new(), Claims::new());
         for (port, refused) in [(80, None), (81, None), (82, None), (83, Some("protocol-violation"))] {
             let port = PortKey::tcp(port);
-            let request = Request::new(&method, &target, &fields, &claims);
+            let request = AccessRequest::new(&method, &target, &fields, &claims);
             for operation in [Operation::Opening { port }, Operation::Request { port, request }] {
-                let reason = policy.judge(&caller, &name, &operation).refused;
+                let reason = policy.authorize(&caller, &name, &operation).refused;
                 assert_eq!(reason.map(|reason| reason.reason()), refused, "{port}");
             }
-            assert!(policy.judge(&caller, &name, &Operation::Opaque { port }).is_allowed());
+            assert!(policy.authorize(&caller, &name, &Operation::Opaque { port }).is_allowed());
         }
     }
 
@@ -345,7 +355,7 @@ mod tests {
     fn access_policies_are_asked_last_and_closed_until_they_are_known() {
         let mut policy = policy();
         let closed = Arc::new(serde_json::from_str(r#"{ "service": "pay.shop" }"#).unwrap());
-        let rules = AccessRules::of_service(
+        let rules = AccessRules::for_service(
             &service("pay.shop"),
             [(&"none.shop".parse().unwrap(), &closed)],
             Arc::default(),

@@ -2,7 +2,10 @@
 
 use causeway_model::Revision;
 use causeway_model::route::{Route, RouteName};
-use causeway_policy::route::{Breaker, Deadline, Failure, RetryBudget, Routes, Source, Tried, evenly, retry};
+use causeway_policy::route::{
+    AttemptFailure, Breaker, Deadline, FailedAttempt, RetryBudget, RouteSource, RouteTable,
+    golden_ratio_sequence, retry_delay,
+};
 use http::{Method, StatusCode};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -51,7 +54,7 @@ impl Endpoints {
                 continue;
             };
             let well = at != 0 || random.next() < 0.5;
-            self.breakers[at].ended(pass, well, now);
+            self.breakers[at].record_result(pass, well, now);
             self.asked[at] += 1;
             return (at, well);
         }
@@ -62,12 +65,12 @@ impl Endpoints {
 fn a_failing_endpoint_is_not_seen_by_clients_and_retries_keep_to_their_budget() {
     let (start, name) = (Instant::now(), "canary.shop".parse::<RouteName>().unwrap());
     let route: Route = serde_json::from_str(ROUTE).unwrap();
-    let source = Source { name: &name, created: Revision(1), route: &route };
-    let routes = Routes::compile(&"orders.shop".parse().unwrap(), 80, &[source]).unwrap();
+    let source = RouteSource { name: &name, created: Revision(1), route: &route };
+    let routes = RouteTable::compile(&"orders.shop".parse().unwrap(), 80, &[source]).unwrap();
     let (parts, ()) =
         http::Request::get("/orders/7").header("host", "orders.shop").body(()).unwrap().into_parts();
 
-    let rule = routes.choose(&parts).unwrap().rule;
+    let rule = routes.match_request(&parts).unwrap().rule;
     let (policy, breaker) =
         (rule.spec().retry.as_ref().unwrap(), rule.spec().circuit_breaker.as_ref().unwrap());
     let mut budget = RetryBudget::new(policy.budget, start);
@@ -76,19 +79,21 @@ fn a_failing_endpoint_is_not_seen_by_clients_and_retries_keep_to_their_budget() 
     let (mut errors, mut retries) = (0, 0);
     for count in 0..30_000 {
         let mut now = start + Duration::from_millis(count);
-        let chosen = routes.choose(&parts).unwrap();
-        *backends.entry(chosen.rule.pick(evenly(count)).unwrap().service.to_string()).or_default() += 1;
+        let chosen = routes.match_request(&parts).unwrap();
+        *backends
+            .entry(chosen.rule.pick(golden_ratio_sequence(count)).unwrap().service.to_string())
+            .or_default() += 1;
         let deadline = Deadline::new(chosen.rule.spec().timeouts, None, now);
-        budget.request(now);
+        budget.record_request(now);
         let mut last = None;
-        for before in 0.. {
+        for prior_attempts in 0.. {
             let (at, well) = endpoints.ask(last, now, &mut random);
             if well {
                 break;
             }
-            let failure = Failure::Status(StatusCode::SERVICE_UNAVAILABLE);
-            let tried = Tried { method: &Method::GET, failure, before, kept: true };
-            match retry(policy, &tried, &deadline, &mut budget, now, random.next()) {
+            let failure = AttemptFailure::Status(StatusCode::SERVICE_UNAVAILABLE);
+            let tried = FailedAttempt { method: &Method::GET, failure, prior_attempts, replayable: true };
+            match retry_delay(policy, &tried, &deadline, &mut budget, now, random.next()) {
                 Ok(pause) => (now, last, retries) = (now + pause, Some(at), retries + 1),
                 Err(_) => {
                     errors += 1;

@@ -14,52 +14,58 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The least window, in packets: a sixth of what a new connection may send at once.
-const LEAST: u64 = 32;
+const MIN_WINDOW_PACKETS: u64 = 32;
 /// For so long after a loss BBR's own window counts: where there is no room, nobody takes it.
-const LOSSY: Duration = Duration::from_secs(1);
+const LOSS_HOLDOFF: Duration = Duration::from_secs(1);
 /// Nothing was acknowledged for long after this time, or after four round trips if they take longer.
-const SILENCE: Duration = Duration::from_millis(250);
+const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Makes the controllers of connections.
 #[derive(Debug, Default)]
-pub(crate) struct Congestion(Arc<BbrConfig>);
+pub(crate) struct FlooredBbrFactory(Arc<BbrConfig>);
 
-impl ControllerFactory for Congestion {
+impl ControllerFactory for FlooredBbrFactory {
     fn build(self: Arc<Self>, now: Instant, current_mtu: u16) -> Box<dyn Controller> {
-        let (inner, least) = (Arc::clone(&self.0).build(now, current_mtu), least(current_mtu));
-        Box::new(Roomy { inner, least, lossy_until: None, floor: least, silent_at: now + SILENCE })
+        let (inner, least) = (Arc::clone(&self.0).build(now, current_mtu), min_window(current_mtu));
+        Box::new(FlooredBbr {
+            inner,
+            min_window: least,
+            lossy_until: None,
+            floor: least,
+            stalled_at: now + STALL_TIMEOUT,
+        })
     }
 }
 
-fn least(mtu: u16) -> u64 {
-    LEAST * u64::from(mtu)
+fn min_window(mtu: u16) -> u64 {
+    MIN_WINDOW_PACKETS * u64::from(mtu)
 }
 
-struct Roomy {
+struct FlooredBbr {
     inner: Box<dyn Controller>,
     /// Bytes that may be under way while nothing is lost.
-    least: u64,
+    min_window: u64,
     /// Until when there is no such least.
     lossy_until: Option<Instant>,
     /// What holds now of it.
     floor: u64,
     /// From when on nothing has been acknowledged for long.
-    silent_at: Instant,
+    stalled_at: Instant,
 }
 
-impl Controller for Roomy {
+impl Controller for FlooredBbr {
     fn on_sent(&mut self, now: Instant, bytes: u64, last_packet_number: u64) {
         self.inner.on_sent(now, bytes, last_packet_number);
     }
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
-        self.silent_at = now + (rtt.get() * 4).max(SILENCE);
+        self.stalled_at = now + (rtt.get() * 4).max(STALL_TIMEOUT);
         self.inner.on_ack(now, sent, bytes, app_limited, rtt);
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, app_limited: bool, largest: Option<u64>) {
         if self.lossy_until.is_none_or(|until| now >= until) {
-            self.floor = self.least;
+            self.floor = self.min_window;
         }
         // BBR ends its search once no more is under way than it allows
         let window = self.inner.window();
@@ -74,18 +80,18 @@ impl Controller for Roomy {
         is_persistent_congestion: bool,
         lost_bytes: u64,
     ) {
-        (self.lossy_until, self.floor) = (Some(now + LOSSY), 0);
+        (self.lossy_until, self.floor) = (Some(now + LOSS_HOLDOFF), 0);
         self.inner.on_congestion_event(now, sent, is_persistent_congestion, lost_bytes);
     }
 
     fn on_mtu_update(&mut self, new_mtu: u16) {
-        self.least = least(new_mtu);
+        self.min_window = min_window(new_mtu);
         self.inner.on_mtu_update(new_mtu);
     }
 
     fn window(&self) -> u64 {
-        let more = if Instant::now() >= self.silent_at { self.least } else { 0 };
-        self.inner.window().max(self.floor) + more
+        let extra = if Instant::now() >= self.stalled_at { self.min_window } else { 0 };
+        self.inner.window().max(self.floor) + extra
     }
 
     fn metrics(&self) -> ControllerMetrics {
@@ -95,8 +101,8 @@ impl Controller for Roomy {
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {
-        let Self { least, lossy_until, floor, silent_at, .. } = *self;
-        Box::new(Self { inner: self.inner.clone_box(), least, lossy_until, floor, silent_at })
+        let Self { min_window, lossy_until, floor, stalled_at, .. } = *self;
+        Box::new(Self { inner: self.inner.clone_box(), min_window, lossy_until, floor, stalled_at })
     }
 
     fn initial_window(&self) -> u64 {
@@ -110,7 +116,7 @@ impl Controller for Roomy {
 
 #[cfg(test)]
 mod tests {
-    use super::{Congestion, LOSSY, Roomy, least};
+    use super::{FlooredBbr, FlooredBbrFactory, LOSS_HOLDOFF, min_window};
     use quinn::congestion::{Controller, ControllerFactory};
     use quinn_proto::RttEstimator;
     use std::any::Any;
@@ -154,10 +160,15 @@ mod tests {
 
     #[test]
     fn the_window_has_a_least_but_for_a_second_after_a_loss() {
-        let (began, seen, floor) = (Instant::now(), Arc::new(AtomicU64::new(0)), least(MTU));
+        let (began, seen, floor) = (Instant::now(), Arc::new(AtomicU64::new(0)), min_window(MTU));
         let inner = Box::new(Searching(Arc::clone(&seen)));
-        let mut roomy =
-            Roomy { inner, least: floor, lossy_until: None, floor, silent_at: began + LOSSY * 60 };
+        let mut roomy = FlooredBbr {
+            inner,
+            min_window: floor,
+            lossy_until: None,
+            floor,
+            stalled_at: began + LOSS_HOLDOFF * 60,
+        };
         assert_eq!(roomy.window(), 32 * 1200);
 
         // a full window looks to BBR like one of its own, so that its search ends
@@ -165,7 +176,7 @@ mod tests {
         assert_eq!(seen.load(Ordering::Relaxed), 4 * 1200);
 
         roomy.on_congestion_event(began, began, false, 1200);
-        let late = began + LOSSY;
+        let late = began + LOSS_HOLDOFF;
         for (now, window) in
             [(began, 4 * 1200), (late - Duration::from_nanos(1), 4 * 1200), (late, 32 * 1200)]
         {
@@ -177,15 +188,15 @@ mod tests {
         roomy.on_mtu_update(1452);
         roomy.on_end_acks(late, 0, false, None);
         assert_eq!(roomy.window(), 32 * 1452);
-        roomy.silent_at = Instant::now();
+        roomy.stalled_at = Instant::now();
         assert_eq!(roomy.window(), 64 * 1452, "nothing has been acknowledged for long");
     }
 
     #[test]
     fn a_new_connection_has_the_window_of_bbr() {
         let bbr = Arc::new(quinn::congestion::BbrConfig::default()).build(Instant::now(), MTU);
-        let ours = Arc::new(Congestion::default()).build(Instant::now(), MTU);
+        let ours = Arc::new(FlooredBbrFactory::default()).build(Instant::now(), MTU);
         assert_eq!((ours.window(), ours.initial_window()), (bbr.window(), bbr.initial_window()));
-        assert!(bbr.window() > least(MTU));
+        assert!(bbr.window() > min_window(MTU));
     }
 }

@@ -5,8 +5,8 @@
 
 mod bootstrap;
 mod cids;
+mod happy_eyeballs;
 mod peer;
-mod race;
 
 use crate::error::ConnectError;
 use crate::overlay::{Overlay, virtual_addr};
@@ -22,21 +22,22 @@ use std::io;
 use std::sync::Arc;
 
 pub use bootstrap::BootstrapEndpoint;
+pub use happy_eyeballs::race_connect;
 pub use peer::{
-    alpn, close, close_reason, close_reason_text, exporter, peer_chain, peer_identity, resolve, says_revoked,
+    alpn, close, close_reason, close_reason_text, exporter, is_revoked_close, peer_chain, peer_identity,
+    resolve,
 };
-pub use race::first_answer;
 
 /// The most handshakes that wait to be accepted; more are refused.
 const MAX_INCOMING: usize = 1024;
 /// The most bytes that are kept of one handshake before it is accepted: its first flight.
-const INCOMING_BUFFER: u64 = 64 << 10;
+const INCOMING_BUFFER_SIZE: u64 = 64 << 10;
 /// The most bytes that are kept of all of them.
-const INCOMING_BUFFERS: u64 = 16 << 20;
+const INCOMING_BUFFER_TOTAL: u64 = 16 << 20;
 
 /// Whom a connection over the overlay is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Destination {
+pub enum OverlayDestination {
     /// One workload, by the ENDPOINT id that its cluster gave out; its random half is made anew for each connection. A WORKLOAD id
     /// is used as it is, and once only: quinn's server takes a first flight to an ID that a live connection began with, whoever
     /// sent it, for a part of that connection.
@@ -57,7 +58,7 @@ pub enum Destination {
     },
 }
 
-impl Destination {
+impl OverlayDestination {
     /// The connection ID of a first packet: another one at each call, but for a WORKLOAD id.
     fn cid(self) -> Cid {
         match self {
@@ -130,7 +131,7 @@ impl OverlayEndpoint {
     /// configuration, a name or an endpoint that does not do.
     pub fn connect(
         &self,
-        destination: Destination,
+        destination: OverlayDestination,
         tls: Arc<rustls::ClientConfig>,
         server_name: &str,
         kind: ConnectionKind,
@@ -192,7 +193,7 @@ fn endpoint_config(settings: &TransportSettings) -> Result<EndpointConfig, Conne
     let mut config = EndpointConfig::default();
     config.grease_quic_bit(false);
     config
-        .max_udp_payload_size(settings.bounded().datagram_size)
+        .max_udp_payload_size(settings.clamped().datagram_size)
         .map_err(|error| ConnectError::Endpoint(io::Error::other(error)))?;
     Ok(config)
 }
@@ -209,8 +210,8 @@ fn server_config(
         .transport_config(Arc::clone(transport))
         .migration(false)
         .max_incoming(MAX_INCOMING)
-        .incoming_buffer_size(INCOMING_BUFFER)
-        .incoming_buffer_size_total(INCOMING_BUFFERS);
+        .incoming_buffer_size(INCOMING_BUFFER_SIZE)
+        .incoming_buffer_size_total(INCOMING_BUFFER_TOTAL);
     config.validation_token.sent(0);
     Ok(config)
 }
@@ -235,14 +236,14 @@ mod tests {
     #[test]
     fn a_first_packet_names_its_destination_and_another_connection() {
         let cluster = ClusterId::new(9).unwrap();
-        let service = Destination::Service { cluster, handle: ServiceHandle(4) };
-        let gateway = Destination::Gateway { cluster, node: NodeId(3) };
+        let service = OverlayDestination::Service { cluster, handle: ServiceHandle(4) };
+        let gateway = OverlayDestination::Gateway { cluster, node: NodeId(3) };
         assert_eq!(service.cid().handle(), Some(ServiceHandle(4)));
         assert_eq!(gateway.cid().node(), Some(NodeId(3)));
         assert_ne!(service.cid(), service.cid());
-        let workload = Destination::Workload(Cid([0x10; 20]));
+        let workload = OverlayDestination::Workload(Cid([0x10; 20]));
         assert_eq!(workload.cid(), Cid([0x10; 20]));
-        let endpoint = Destination::Workload(Cid::endpoint(cluster, Epoch(1), 6, 0));
+        let endpoint = OverlayDestination::Workload(Cid::endpoint(cluster, Epoch(1), 6, 0));
         assert_eq!((endpoint.cid().tag(), endpoint.cid() == endpoint.cid()), (Some(6), false));
     }
 }

@@ -8,8 +8,8 @@ mod receive;
 mod send;
 
 pub use quinn_udp::EcnCodepoint;
-pub use receive::{ReceiveBatch, Received};
-pub use send::{SendBatch, SendQueue, Sent};
+pub use receive::{ReceiveBatch, ReceivedMessage};
+pub use send::{SendBatch, SendQueue, SendStats};
 
 use quinn_udp::{Transmit, UdpSocketState};
 use socket2::{Domain, Protocol, Socket, Type};
@@ -84,7 +84,7 @@ impl ForwardSocket {
     }
 
     /// Whether datagrams for `to` can leave through this socket: it is of the same family, or of both.
-    pub fn reaches(&self, to: SocketAddr) -> bool {
+    pub fn can_reach(&self, to: SocketAddr) -> bool {
         to.is_ipv4() == self.local.is_ipv4()
             || (self.v6 && self.local.ip() == IpAddr::V6(Ipv6Addr::UNSPECIFIED))
     }
@@ -221,8 +221,8 @@ mod tests {
             return;
         };
         let v4 = ForwardSocket::bind_any_port(local(0).ip()).unwrap();
-        assert!(group[0].reaches(v4.local_addr()));
-        assert!(!v4.reaches(SocketAddr::from((Ipv6Addr::LOCALHOST, 1))));
+        assert!(group[0].can_reach(v4.local_addr()));
+        assert!(!v4.can_reach(SocketAddr::from((Ipv6Addr::LOCALHOST, 1))));
         v4.send_to(b"ping", local(group[0].local_addr().port())).unwrap();
         let mut buffers = ReceiveBatch::new();
         assert_eq!(receive_some(&group[0], &mut buffers), 1);

@@ -33,7 +33,7 @@ impl FrameReader {
     /// After an error the stream is of no more use.
     pub async fn next<M: Message>(&mut self) -> Result<Option<M>, FrameError> {
         loop {
-            while let Some(frame) = self.cut()? {
+            while let Some(frame) = self.take_frame()? {
                 if let Some(message) = M::from_frame(&frame)? {
                     return Ok(Some(message));
                 }
@@ -49,7 +49,7 @@ impl FrameReader {
     }
 
     /// The next frame, once all of it is in the buffer. What follows it stays there.
-    fn cut(&mut self) -> Result<Option<Frame>, CodecError> {
+    fn take_frame(&mut self) -> Result<Option<Frame>, CodecError> {
         let Some(head) = self.buffer.first_chunk::<4>() else { return Ok(None) };
         let whole = 4 + u64::from(u32::from_be_bytes(*head));
         // a length that no frame has is given to the decoder at once: it says what is wrong

@@ -1,17 +1,18 @@
 //! The gateway's own QUIC endpoint: control connections behind the forwarding sockets.
 //!
-//! The forwarder receives every datagram; those that are for the gateway itself it puts into [`OwnPackets`], from where
-//! this endpoint takes them. What the endpoint sends leaves through the forwarding socket of the same family. Control traffic
-//! is small, so the copies in between do not matter; they keep the packet path free of locks.
+//! The forwarder receives every datagram; those that are for the gateway itself it puts into
+//! [`LocalPacketQueue`], from where this endpoint takes them. What the endpoint sends leaves
+//! through the forwarding socket of the same family. Control traffic is small, so the copies in
+//! between do not matter; they keep the packet path free of locks.
 //!
-//! A gateway that is reached only through other clusters has an address that stands for it ([`transit_addr`]): what is sent there
-//! leaves by a [`TransitExit`].
+//! A gateway that is reached only through other clusters has an address that stands for it
+//! ([`transit_addr`]): what is sent there leaves by a [`TransitExit`].
 
 mod cids;
-mod own;
+mod local_socket;
 mod transit;
 
-pub use own::OwnPackets;
+pub use local_socket::LocalPacketQueue;
 pub use transit::{TransitExit, transit_addr, transit_cluster};
 
 use crate::error::ConnectError;
@@ -20,12 +21,12 @@ use crate::settings::TransportSettings;
 use causeway_model::{ClusterId, NodeId};
 use causeway_wire::{Cid, CloseCode};
 use cids::GatewayCids;
-use own::OwnSocket;
+use local_socket::LocalSocket;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The most bytes of datagrams that wait on one connection.
-const DATAGRAMS: usize = 4 << 10;
+const DATAGRAM_BUFFER_SIZE: usize = 4 << 10;
 
 /// The gateway's endpoint: a server for control connections, a client towards other gateways.
 #[derive(Clone, Debug)]
@@ -38,7 +39,7 @@ impl GatewayEndpoint {
     /// An endpoint of gateway `node` of `cluster` that takes its packets from `packets` and sends through `sockets` (one
     /// for each listening address, best first). Call it on the runtime that is to drive it.
     pub fn new(
-        packets: &OwnPackets,
+        packets: &LocalPacketQueue,
         sockets: Vec<ForwardSocket>,
         (cluster, node): (ClusterId, NodeId),
         server: Arc<rustls::ServerConfig>,
@@ -47,7 +48,7 @@ impl GatewayEndpoint {
         let mut config = quinn::EndpointConfig::default();
         config.grease_quic_bit(false);
         config.cid_generator(move || Box::new(GatewayCids::new(cluster, node)));
-        let socket = OwnSocket::new(packets.clone(), sockets);
+        let socket = LocalSocket::new(packets.clone(), sockets);
         let endpoint = quinn::Endpoint::new_with_abstract_socket(
             config,
             Some(server_config(server, settings)?),
@@ -100,7 +101,7 @@ impl GatewayEndpoint {
 /// resending hides it. Few wait to be read; the oldest go first.
 fn with_datagrams(settings: &TransportSettings) -> quinn::TransportConfig {
     let mut config = settings.control();
-    config.datagram_receive_buffer_size(Some(DATAGRAMS));
+    config.datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_SIZE));
     config
 }
 

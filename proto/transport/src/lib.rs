@@ -15,20 +15,21 @@ pub mod frames;
 pub mod gateway;
 pub mod metrics;
 pub mod overlay;
-pub mod path;
+pub mod path_liveness;
 pub mod settings;
 
 pub use endpoint::{
-    BootstrapEndpoint, ConnectionKind, Destination, OverlayEndpoint, alpn, close, close_reason,
-    close_reason_text, exporter, first_answer, peer_chain, peer_identity, resolve, says_revoked,
+    BootstrapEndpoint, ConnectionKind, OverlayDestination, OverlayEndpoint, alpn, close, close_reason,
+    close_reason_text, exporter, is_revoked_close, peer_chain, peer_identity, race_connect, resolve,
 };
 pub use error::{ConnectError, FrameError, PeerError};
 pub use frames::{FrameReader, FrameWriter};
 pub use metrics::OverlayMetrics;
 pub use overlay::{
-    Attachment, BufferSizes, GatewayStatus, GatewayTarget, MAX_ADDRESSES, MAX_GATEWAYS, Overlay, virtual_addr,
+    BufferSizes, GatewayPathStatus, MAX_ADDRESSES, MAX_GATEWAYS, Overlay, OverlayAttachment, OverlayGateway,
+    virtual_addr,
 };
-pub use path::{PathState, ProbeTiming, Transition};
+pub use path_liveness::{PathState, PathTransition, ProbeTiming};
 pub use settings::{HELLO_WINDOW, TransportSettings};
 
 pub use quinn::{

@@ -6,32 +6,32 @@
 mod addr;
 mod batch;
 mod bind;
-mod link;
+mod gateway_selection;
+mod next_hop;
 mod prober;
 mod receive;
 mod send;
 mod socket;
-mod table;
+mod socket_readiness;
 #[cfg(test)]
 mod tests;
-mod watched;
 
 use crate::metrics::OverlayMetrics;
 use crate::settings::TransportSettings;
 use arc_swap::ArcSwap;
 use causeway_model::{ClusterId, NodeId, WorkloadId};
 use causeway_wire::CidKeys;
+use gateway_selection::NextHopTable;
 use quinn_udp::UdpSocketState;
+use socket_readiness::PolledSocket;
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use table::Table;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
-use watched::Watched;
 
 pub use bind::BufferSizes;
 
@@ -48,7 +48,7 @@ pub const fn virtual_addr() -> SocketAddr {
 
 /// What a sidecar is given when it attaches to its gateways.
 #[derive(Clone)]
-pub struct Attachment {
+pub struct OverlayAttachment {
     /// Its cluster.
     pub cluster: ClusterId,
     /// Its instance.
@@ -61,7 +61,7 @@ pub struct Attachment {
     pub probe_epoch_bits: u8,
 }
 
-impl fmt::Debug for Attachment {
+impl fmt::Debug for OverlayAttachment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Attachment")
             .field("cluster", &self.cluster)
@@ -73,7 +73,7 @@ impl fmt::Debug for Attachment {
 
 /// A gateway of the own cluster and where it may be reached, best first.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GatewayTarget {
+pub struct OverlayGateway {
     /// Its node id; [`NodeId::ANY`] while it is not known, as with the addresses of a token.
     pub node: NodeId,
     /// Its addresses.
@@ -82,7 +82,7 @@ pub struct GatewayTarget {
 
 /// How one address of a gateway does.
 #[derive(Clone, Debug, PartialEq)]
-pub struct GatewayStatus {
+pub struct GatewayPathStatus {
     /// The gateway.
     pub node: NodeId,
     /// The address.
@@ -103,14 +103,14 @@ pub struct GatewayStatus {
 }
 
 /// What an attachment means for the socket.
-struct Attached {
-    attachment: Attachment,
+struct AttachedKeys {
+    attachment: OverlayAttachment,
     /// The key of this workload's probes.
     key: [u8; 32],
 }
 
 struct Inner {
-    io: Watched,
+    io: PolledSocket,
     state: UdpSocketState,
     local: SocketAddr,
     buffers: BufferSizes,
@@ -118,10 +118,10 @@ struct Inner {
     max_segments: usize,
     /// How many batches the next receive call makes room for: about twice what the last one found.
     slots: AtomicUsize,
-    table: ArcSwap<Table>,
+    table: ArcSwap<NextHopTable>,
     /// Serialises changes of `table`.
     edits: Mutex<()>,
-    born: Instant,
+    created_at: Instant,
     /// Wakes the prober: there is a path, a key or a use that it does not know of.
     wake: Notify,
     any_alive: watch::Sender<bool>,
@@ -157,17 +157,17 @@ impl Overlay {
         let (socket, buffers) = bind::socket(addr)?;
         let state = UdpSocketState::new((&socket).into())?;
         let local = socket.local_addr()?;
-        let datagram = usize::from(settings.bounded().datagram_size);
+        let datagram = usize::from(settings.clamped().datagram_size);
         let inner = Inner {
-            io: Watched::new(socket)?,
+            io: PolledSocket::new(socket)?,
             state,
             local,
             buffers,
-            max_segments: batch::per_call(datagram),
+            max_segments: batch::datagrams_per_call(datagram),
             slots: AtomicUsize::new(quinn_udp::BATCH_SIZE),
             table: ArcSwap::default(),
             edits: Mutex::new(()),
-            born: Instant::now(),
+            created_at: Instant::now(),
             wake: Notify::new(),
             any_alive: watch::Sender::new(false),
             switches: AtomicU64::new(0),
@@ -187,23 +187,23 @@ impl Overlay {
     }
 
     /// Gives the socket its keys, or newer ones. Probes to gateways begin with the first.
-    pub fn attach(&self, attachment: Attachment) {
+    pub fn attach(&self, attachment: OverlayAttachment) {
         let key = attachment.probe_key;
-        let attached = Arc::new(Attached { attachment, key });
+        let attached = Arc::new(AttachedKeys { attachment, key });
         self.edit(|table| table.with_attached(attached));
     }
 
     /// Sets the gateways of the own cluster. Those that stay keep what is known of them. At most [`MAX_GATEWAYS`] gateways with
     /// [`MAX_ADDRESSES`] addresses each are kept; an address that another gateway has before, or that the socket's address
     /// family cannot reach, is skipped.
-    pub fn set_gateways(&self, targets: Vec<GatewayTarget>) {
+    pub fn set_gateways(&self, targets: Vec<OverlayGateway>) {
         let v6 = self.inner.local.is_ipv6();
         self.edit(|table| table.with_gateways(targets, v6));
     }
 
     /// Every address of every gateway, in the order given.
-    pub fn gateways(&self) -> Vec<GatewayStatus> {
-        self.inner.table.load().gateways.iter().flat_map(table::Gateway::status).collect()
+    pub fn gateways(&self) -> Vec<GatewayPathStatus> {
+        self.inner.table.load().gateways.iter().flat_map(gateway_selection::GatewayHops::status).collect()
     }
 
     /// Whether any gateway answers.
@@ -244,7 +244,7 @@ impl Overlay {
         prober::run(Arc::clone(&self.inner), token)
     }
 
-    pub(crate) fn attachment(&self) -> Option<Attachment> {
+    pub(crate) fn attachment(&self) -> Option<OverlayAttachment> {
         self.inner.table.load().attached.as_ref().map(|attached| attached.attachment.clone())
     }
 
@@ -252,20 +252,20 @@ impl Overlay {
     pub(crate) fn mint(&self) -> Option<causeway_wire::Cid> {
         let table = self.inner.table.load();
         let attachment = &table.attached.as_ref()?.attachment;
-        attachment.cid_keys.mint(attachment.workload, rand::random())
+        attachment.cid_keys.encode(attachment.workload, rand::random())
     }
 
     pub(crate) fn socket(&self) -> Arc<dyn quinn::AsyncUdpSocket> {
         Arc::clone(&self.inner) as Arc<dyn quinn::AsyncUdpSocket>
     }
 
-    fn edit(&self, change: impl FnOnce(&Table) -> Table) {
+    fn edit(&self, change: impl FnOnce(&NextHopTable) -> NextHopTable) {
         {
-            let _one_at_a_time = self.inner.edits.lock().unwrap_or_else(PoisonError::into_inner);
+            let _guard = self.inner.edits.lock().unwrap_or_else(PoisonError::into_inner);
             let table = change(&self.inner.table.load());
             self.inner.table.store(Arc::new(table));
         }
-        self.inner.refresh();
+        self.inner.publish_liveness();
         self.inner.wake.notify_one();
     }
 }
@@ -273,13 +273,13 @@ impl Overlay {
 impl Inner {
     /// Milliseconds since the socket was made, from 1: 0 stands for never.
     fn clock(&self) -> u64 {
-        u64::try_from(self.born.elapsed().as_millis()).unwrap_or(u64::MAX - 1) + 1
+        u64::try_from(self.created_at.elapsed().as_millis()).unwrap_or(u64::MAX - 1) + 1
     }
 
     /// Publishes how many paths answer. Called after each change, which is rare.
-    fn refresh(&self) {
+    fn publish_liveness(&self) {
         let table = self.table.load();
-        let gateways = table.gateways.iter().filter(|gateway| gateway.alive().is_some()).count();
+        let gateways = table.gateways.iter().filter(|gateway| gateway.live_hop().is_some()).count();
         let direct = table.direct.values().filter(|link| link.is_alive()).count();
         self.metrics.gateways_alive.set(i64::try_from(gateways).unwrap_or(i64::MAX));
         self.metrics.direct_alive.set(i64::try_from(direct).unwrap_or(i64::MAX));

@@ -3,7 +3,7 @@
 //! The defaults were measured; each says why it is what it is. Windows are what bounds the congestion controller: BBR's own
 //! window grows to hundreds of megabytes where nothing stops it.
 
-use crate::congestion::Congestion;
+use crate::congestion::FlooredBbrFactory;
 use quinn::{Connection, IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
@@ -22,7 +22,7 @@ pub(crate) const MAX_DATAGRAM: u16 = 8900;
 pub(crate) const MAX_STREAM_WINDOW: u32 = 2 * 1024 * MIN_DATAGRAM as u32;
 
 /// How much a peer that connected may send on a data connection, in bytes, before it is let in
-/// ([`TransportSettings::let_in`]): its hello and no traffic.
+/// ([`TransportSettings::admit`]): its hello and no traffic.
 pub const HELLO_WINDOW: u32 = 64 << 10;
 /// How many streams it may open until then: that of its hello.
 const HELLO_STREAMS: u32 = 1;
@@ -31,7 +31,7 @@ const HELLO_STREAMS: u32 = 1;
 const DATAGRAM_BUFFER: RangeInclusive<u32> = 64 << 10..=64 << 20;
 
 /// When a control connection without any packet is given up, at the latest.
-const CONTROL_IDLE: Duration = Duration::from_secs(4);
+const CONTROL_IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How often a packet is sent on a control connection, at least.
 const CONTROL_KEEP_ALIVE: Duration = Duration::from_secs(1);
 
@@ -97,10 +97,10 @@ impl Default for TransportSettings {
 impl TransportSettings {
     /// Every mistake in the settings, each as `KEY: what is wrong and what would be right`.
     pub fn check(&self) -> Vec<String> {
-        let mut mistakes = Vec::new();
-        let mut demand = |holds: bool, mistake: String| {
+        let mut errors = Vec::new();
+        let mut demand = |holds: bool, error: String| {
             if !holds {
-                mistakes.push(mistake);
+                errors.push(error);
             }
         };
         let size = self.datagram_size;
@@ -157,12 +157,12 @@ impl TransportSettings {
                 format!("{key}: {size} is not from {least} to {most} bytes"),
             );
         }
-        mistakes
+        errors
     }
 
     /// The settings with every value moved into its bounds, so that a caller who did not [`check`](Self::check) them cannot
     /// hang a handshake.
-    pub(crate) fn bounded(&self) -> Self {
+    pub(crate) fn clamped(&self) -> Self {
         let idle = self.idle_timeout.clamp(Duration::from_secs(1), Duration::from_secs(300));
         let stream = self.stream_receive_window.clamp(64 << 10, MAX_STREAM_WINDOW);
         let datagrams = |size: u32| size.clamp(*DATAGRAM_BUFFER.start(), *DATAGRAM_BUFFER.end());
@@ -187,21 +187,21 @@ impl TransportSettings {
     /// This is the side that accepted: the other opens the streams, no more than one with [`HELLO_WINDOW`] bytes until it is
     /// [let in](Self::let_in).
     pub fn data_server(&self) -> TransportConfig {
-        let mut config = self.bounded().data_windows();
+        let mut config = self.clamped().data_config();
         config.receive_window(HELLO_WINDOW.into()).max_concurrent_bidi_streams(HELLO_STREAMS.into());
         config
     }
 
     /// Gives the peer of an accepted data connection the windows and streams of these settings: it has said its hello.
-    pub fn let_in(&self, connection: &Connection) {
-        let settings = self.bounded();
+    pub fn admit(&self, connection: &Connection) {
+        let settings = self.clamped();
         connection.set_receive_window(settings.connection_receive_window.into());
         connection.set_max_concurrent_bi_streams(settings.max_streams.into());
     }
 
     /// Lets the peer of a data connection, which is let in, have so many stream windows unread beyond the connection window.
-    pub fn widen(&self, connection: &Connection, streams: u32) {
-        let settings = self.bounded();
+    pub fn extend_receive_window(&self, connection: &Connection, streams: u32) {
+        let settings = self.clamped();
         let more = u64::from(streams) * u64::from(settings.stream_receive_window);
         let window = u64::from(settings.connection_receive_window) + more;
         connection.set_receive_window(VarInt::from_u64(window).unwrap_or(VarInt::MAX));
@@ -209,14 +209,14 @@ impl TransportSettings {
 
     /// As [`data_server`](Self::data_server), for the side that connected: the other may open no streams.
     pub fn data_client(&self) -> TransportConfig {
-        let mut config = self.bounded().data_windows();
+        let mut config = self.clamped().data_config();
         config.max_concurrent_bidi_streams(0u32.into());
         config
     }
 
     /// With datagrams, for flows of UDP. Whoever has a data connection reads them from the start, or a peer could fill their buffer.
-    fn data_windows(&self) -> TransportConfig {
-        let mut config = self.basics();
+    fn data_config(&self) -> TransportConfig {
+        let mut config = self.base_config();
         config
             .stream_receive_window(self.stream_receive_window.into())
             .receive_window(self.connection_receive_window.into())
@@ -230,10 +230,10 @@ impl TransportSettings {
     /// For ctl, link and raft connections: few streams and small windows, and no datagrams. A peer that is gone is noticed within 4 s:
     /// to connect again costs little, and what is not heard meanwhile costs much.
     pub fn control(&self) -> TransportConfig {
-        let mut settings = self.bounded();
-        settings.idle_timeout = settings.idle_timeout.min(CONTROL_IDLE);
+        let mut settings = self.clamped();
+        settings.idle_timeout = settings.idle_timeout.min(CONTROL_IDLE_TIMEOUT);
         settings.keep_alive = settings.keep_alive.min(CONTROL_KEEP_ALIVE);
-        let mut config = settings.basics();
+        let mut config = settings.base_config();
         config
             .stream_receive_window((1u32 << 20).into())
             .receive_window((2u32 << 20).into())
@@ -244,14 +244,14 @@ impl TransportSettings {
         config
     }
 
-    fn basics(&self) -> TransportConfig {
+    fn base_config(&self) -> TransportConfig {
         let mut mtu = MtuDiscoveryConfig::default();
         mtu.upper_bound(self.datagram_size);
         // at most 300 s, which fits: the fall-back is quinn's own default
         let idle = u32::try_from(self.idle_timeout.as_millis()).unwrap_or(30_000);
         let mut config = TransportConfig::default();
         config
-            .congestion_controller_factory(Arc::new(Congestion::default()))
+            .congestion_controller_factory(Arc::new(FlooredBbrFactory::default()))
             .initial_mtu(MIN_DATAGRAM)
             .mtu_discovery_config(Some(mtu))
             .initial_rtt(self.initial_rtt)
@@ -269,7 +269,7 @@ mod tests {
     fn the_defaults_are_right_and_are_what_an_empty_section_gives() {
         let settings = TransportSettings::default();
         assert_eq!(settings.check(), Vec::<String>::new());
-        assert_eq!(settings.bounded(), settings);
+        assert_eq!(settings.clamped(), settings);
         assert_eq!(serde_json::from_str::<TransportSettings>("{}").unwrap(), settings);
         let text = serde_json::to_string(&settings).unwrap();
         assert!(text.contains("\"idle_timeout\":\"30s\""), "{text}");
@@ -305,9 +305,9 @@ mod tests {
             datagram_receive_buffer: 1,
             datagram_send_buffer: u32::MAX,
         };
-        let mistakes = wrong.check();
-        assert_eq!(mistakes.len(), 11, "{mistakes:?}");
-        assert!(mistakes[0].starts_with("datagram_size: 12000"), "{mistakes:?}");
-        assert_eq!(wrong.bounded().check(), Vec::<String>::new());
+        let errors = wrong.check();
+        assert_eq!(errors.len(), 11, "{errors:?}");
+        assert!(errors[0].starts_with("datagram_size: 12000"), "{errors:?}");
+        assert_eq!(wrong.clamped().check(), Vec::<String>::new());
     }
 }

@@ -5,7 +5,7 @@
 mod support;
 
 use causeway_model::NodeId;
-use causeway_transport::{BootstrapEndpoint, TransportSettings, first_answer};
+use causeway_transport::{BootstrapEndpoint, TransportSettings, race_connect};
 use quinn::crypto::rustls::QuicServerConfig;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -45,11 +45,11 @@ async fn an_address_that_is_silent_does_not_hold_up_the_next_one() {
     let (silent, answering) = (silent.local_addr().unwrap(), answering(&identities));
     // an address of a family that the endpoint does not reach fails at once
     let other: SocketAddr = "[::1]:1".parse().unwrap();
-    let called = first_answer(vec![other, silent, answering], LONG, call);
+    let called = race_connect(vec![other, silent, answering], LONG, call);
     let connection = timeout(Duration::from_secs(10), called).await.unwrap().unwrap();
     assert_eq!(connection.remote_address(), answering);
 
-    let causes = first_answer(vec![other, silent], Duration::from_secs(1), call).await.unwrap_err();
+    let causes = race_connect(vec![other, silent], Duration::from_secs(1), call).await.unwrap_err();
     assert!(causes.contains("[::1]:1: ") && causes.contains(&format!("{silent}: no answer")), "{causes}");
-    assert_eq!(first_answer(Vec::new(), LONG, call).await.unwrap_err(), "it has no address");
+    assert_eq!(race_connect(Vec::new(), LONG, call).await.unwrap_err(), "it has no address");
 }

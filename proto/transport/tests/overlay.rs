@@ -6,8 +6,8 @@ mod support;
 
 use causeway_model::{ServiceHandle, WorkloadId};
 use causeway_transport::{
-    ConnectionKind, Destination, GatewayTarget, HELLO_WINDOW, SendStream, TransportSettings, alpn, close,
-    close_reason, exporter, peer_identity, virtual_addr,
+    ConnectionKind, HELLO_WINDOW, OverlayDestination, OverlayGateway, SendStream, TransportSettings, alpn,
+    close, close_reason, exporter, peer_identity, virtual_addr,
 };
 use causeway_wire::CloseCode;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ async fn two_sidecars_authenticate_each_other_through_gateways() {
     close(&second, CloseCode::Done, "");
 
     // the other way round, by a service's handle
-    let destination = Destination::Service { cluster: support::cluster(), handle: ServiceHandle(10) };
+    let destination = OverlayDestination::Service { cluster: support::cluster(), handle: ServiceHandle(10) };
     let tls = pair.identities.client("b", "a");
     let connecting = pair.b.endpoint.connect(destination, tls, NAME, ConnectionKind::Data).unwrap();
     let accepted = async { pair.a.endpoint.accept().await.unwrap().await };
@@ -67,7 +67,7 @@ async fn a_peer_may_say_little_until_it_is_let_in() {
     assert!(tokio::time::timeout(a_while, &mut saying).await.is_err());
     let mut opening = std::pin::pin!(client.open_bi());
     assert!(tokio::time::timeout(a_while, &mut opening).await.is_err());
-    TransportSettings::default().let_in(&server);
+    TransportSettings::default().admit(&server);
     tokio::time::timeout(soon, saying).await.unwrap().unwrap();
     tokio::time::timeout(soon, opening).await.unwrap().unwrap();
 }
@@ -193,7 +193,7 @@ async fn the_first_address_that_answers_stands_for_the_gateway() {
     let sidecar = Sidecar::start_on("[::]:0", 10, None, &settings);
     sidecar
         .overlay
-        .set_gateways(vec![GatewayTarget { node: gateway.node, addrs: vec![silent.addr, gateway.addr] }]);
+        .set_gateways(vec![OverlayGateway { node: gateway.node, addrs: vec![silent.addr, gateway.addr] }]);
     until("the second address answers", || sidecar.overlay.gateways()[1].alive).await;
     assert_eq!(sidecar.overlay.gateways()[1].addr, gateway.addr);
     assert!(!sidecar.overlay.gateways()[0].alive);

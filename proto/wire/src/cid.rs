@@ -143,7 +143,7 @@ impl Cid {
 
     /// A well-mixed hash of the body, by which connections are spread over gateways, links and source ports.
     #[inline]
-    pub fn spread(&self) -> u64 {
+    pub fn flow_hash(&self) -> u64 {
         mix(self.half(4) ^ self.half(12).rotate_left(32))
     }
 }
@@ -196,7 +196,7 @@ impl CidKey {
     }
 
     /// A WORKLOAD id of `workload` in `cluster`; `nonce` must not repeat for one workload.
-    pub fn mint(&self, cluster: ClusterId, workload: WorkloadId, nonce: u64) -> Cid {
+    pub fn encode(&self, cluster: ClusterId, workload: WorkloadId, nonce: u64) -> Cid {
         let mut cid = Cid::new(Cid::WORKLOAD | self.epoch.low_bits(), cluster, workload.0, nonce);
         let mut block = [0; 16];
         block.copy_from_slice(&cid.0[4..]);
@@ -217,7 +217,7 @@ impl CidKey {
     }
 
     #[inline]
-    fn open(&self, cid: &Cid) -> WorkloadId {
+    fn decode(&self, cid: &Cid) -> WorkloadId {
         let mut block = [0; 16];
         block.copy_from_slice(&cid.0[4..]);
         self.cipher.decrypt_block((&mut block).into());
@@ -266,8 +266,8 @@ impl CidKeys {
     }
 
     /// A WORKLOAD id of `workload` under the newest key.
-    pub fn mint(&self, workload: WorkloadId, nonce: u64) -> Option<Cid> {
-        self.newest().map(|key| key.mint(self.cluster, workload, nonce))
+    pub fn encode(&self, workload: WorkloadId, nonce: u64) -> Option<Cid> {
+        self.newest().map(|key| key.encode(self.cluster, workload, nonce))
     }
 
     /// All keys.
@@ -278,11 +278,11 @@ impl CidKeys {
     /// The workload that `cid` names, when it is a WORKLOAD id of this cluster under a key that is in use. The workload
     /// need not exist.
     #[inline]
-    pub fn open(&self, cid: &Cid) -> Option<WorkloadId> {
+    pub fn decode(&self, cid: &Cid) -> Option<WorkloadId> {
         if cid.kind() != Some(CidKind::Workload) || cid.cluster() != Some(self.cluster) {
             return None;
         }
-        self.slots[usize::from(cid.epoch_bits())].as_ref().map(|key| key.open(cid))
+        self.slots[usize::from(cid.epoch_bits())].as_ref().map(|key| key.decode(cid))
     }
 }
 
@@ -302,31 +302,31 @@ mod tests {
         ) {
             prop_assume!(key != other);
             let keys = CidKeys::new(cluster(id), [(Epoch(epoch), key)]);
-            let cid = keys.mint(WorkloadId(workload), nonce).unwrap();
-            prop_assert_eq!(keys.open(&cid), Some(WorkloadId(workload)));
+            let cid = keys.encode(WorkloadId(workload), nonce).unwrap();
+            prop_assert_eq!(keys.decode(&cid), Some(WorkloadId(workload)));
             prop_assert_eq!(cid.cluster(), Some(cluster(id)));
             let wrong = CidKeys::new(cluster(id), [(Epoch(epoch), other)]);
-            prop_assert_ne!(wrong.open(&cid), Some(WorkloadId(workload)));
+            prop_assert_ne!(wrong.decode(&cid), Some(WorkloadId(workload)));
         }
 
         #[test]
         fn any_bytes_are_read_without_panic(bytes: [u8; CID_LEN]) {
             let cid = Cid(bytes);
-            let _ = (cid.kind(), cid.cluster(), cid.handle(), cid.node(), cid.spread(), cid.to_string());
-            let _ = CidKeys::new(cluster(1), [(Epoch(0), [7; 16])]).open(&cid);
+            let _ = (cid.kind(), cid.cluster(), cid.handle(), cid.node(), cid.flow_hash(), cid.to_string());
+            let _ = CidKeys::new(cluster(1), [(Epoch(0), [7; 16])]).decode(&cid);
         }
     }
 
     #[test]
     fn keys_of_two_epochs_are_open_at_once_and_the_newest_mints() {
         let keys = CidKeys::new(cluster(5), [(Epoch(1), [1; 16]), (Epoch(2), [2; 16])]);
-        let old = CidKey::new(Epoch(1), [1; 16]).mint(cluster(5), WorkloadId(9), 1);
-        assert_eq!(keys.open(&old), Some(WorkloadId(9)));
-        assert_eq!(keys.mint(WorkloadId(9), 2).unwrap().epoch_bits(), 2);
-        let dropped = CidKey::new(Epoch(0), [0; 16]).mint(cluster(5), WorkloadId(9), 1);
-        assert_eq!(keys.open(&dropped), None);
-        let foreign = CidKey::new(Epoch(1), [1; 16]).mint(cluster(6), WorkloadId(9), 1);
-        assert_eq!(keys.open(&foreign), None);
+        let old = CidKey::new(Epoch(1), [1; 16]).encode(cluster(5), WorkloadId(9), 1);
+        assert_eq!(keys.decode(&old), Some(WorkloadId(9)));
+        assert_eq!(keys.encode(WorkloadId(9), 2).unwrap().epoch_bits(), 2);
+        let dropped = CidKey::new(Epoch(0), [0; 16]).encode(cluster(5), WorkloadId(9), 1);
+        assert_eq!(keys.decode(&dropped), None);
+        let foreign = CidKey::new(Epoch(1), [1; 16]).encode(cluster(6), WorkloadId(9), 1);
+        assert_eq!(keys.decode(&foreign), None);
     }
 
     #[test]
@@ -337,7 +337,7 @@ mod tests {
         let cid = Cid::gateway(cluster(1), NodeId(2), 3);
         assert_eq!(cid.to_string(), "3000000100000000000000020000000000000003");
         assert_eq!((cid.node(), cid.random(), cid.handle()), (Some(NodeId(2)), 3, None));
-        let cid = CidKey::new(Epoch(0x23), [0; 16]).mint(cluster(1), WorkloadId(0), 0);
+        let cid = CidKey::new(Epoch(0x23), [0; 16]).encode(cluster(1), WorkloadId(0), 0);
         // AES-128 of the zero block under the zero key (FIPS 197 test vectors)
         assert_eq!(cid.to_string(), "1300000166e94bd4ef8a2c3b884cfa59ca342b2e");
     }

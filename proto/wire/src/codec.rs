@@ -42,7 +42,7 @@ pub enum CodecError {
     },
     /// Bytes are left over after the value.
     #[error("malformed {what}: {left} bytes are left over")]
-    LeftOver {
+    TrailingBytes {
         /// The type that was expected.
         what: &'static str,
         /// How many bytes.
@@ -63,7 +63,7 @@ impl CodecError {
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Length(_) => "frame-length",
-            Self::Malformed { .. } | Self::LeftOver { .. } => "malformed",
+            Self::Malformed { .. } | Self::TrailingBytes { .. } => "malformed",
             Self::TooLarge { .. } => "too-large",
         }
     }
@@ -85,7 +85,7 @@ pub fn to_vec<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
 
 /// The value of all of `bytes`, which may be hostile.
 pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    whole(bytes, bincode::serde::decode_from_slice(bytes, LIMIT))
+    require_all_consumed(bytes, bincode::serde::decode_from_slice(bytes, LIMIT))
 }
 
 /// The bytes of `value` for our own disk, of any size.
@@ -97,14 +97,14 @@ pub fn to_vec_unlimited<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> 
 /// 1 GiB.
 pub fn from_slice_unlimited<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let config = bincode::config::standard().with_limit::<{ 1 << 30 }>();
-    whole(bytes, bincode::serde::decode_from_slice(bytes, config))
+    require_all_consumed(bytes, bincode::serde::decode_from_slice(bytes, config))
 }
 
 /// What was `decoded`, if that is all of `bytes`.
-fn whole<T>(bytes: &[u8], decoded: Result<(T, usize), DecodeError>) -> Result<T, CodecError> {
+fn require_all_consumed<T>(bytes: &[u8], decoded: Result<(T, usize), DecodeError>) -> Result<T, CodecError> {
     let (value, used) = decoded.map_err(|error| malformed::<T>(&error))?;
     if used != bytes.len() {
-        return Err(CodecError::LeftOver { what: short_name::<T>(), left: bytes.len() - used });
+        return Err(CodecError::TrailingBytes { what: short_name::<T>(), left: bytes.len() - used });
     }
     Ok(value)
 }

@@ -8,7 +8,7 @@
 //! inside. An envelope is not authenticated: it is taken only from the source address of a linked cluster's gateway, and what is inside
 //! is as private and as proven as it is without.
 
-use crate::packet::{Datagram, Header};
+use crate::packet::{DatagramKind, PacketHeader};
 use causeway_model::ClusterId;
 
 /// The length of what is before the packet, in bytes.
@@ -64,7 +64,7 @@ impl Envelope {
 
     /// Reads an envelope, and the header of the packet in it, which follows it.
     #[inline]
-    pub fn parse(datagram: &[u8]) -> Result<(Self, Header, &[u8]), EnvelopeError> {
+    pub fn parse(datagram: &[u8]) -> Result<(Self, PacketHeader, &[u8]), EnvelopeError> {
         let (head, packet) = datagram.split_first_chunk::<ENVELOPE_LEN>().ok_or(EnvelopeError::Truncated)?;
         let [first, hops, a, b, c] = *head;
         if first != KIND | VERSION {
@@ -77,12 +77,12 @@ impl Envelope {
         match packet.first() {
             None => return Err(EnvelopeError::Truncated),
             // neither a probe nor another envelope
-            Some(&first) if Datagram::classify(first) != Datagram::Quic => {
+            Some(&first) if DatagramKind::classify(first) != DatagramKind::Quic => {
                 return Err(EnvelopeError::Content);
             }
             Some(_) => {}
         }
-        let header = Header::parse(packet).map_err(|_| EnvelopeError::Content)?;
+        let header = PacketHeader::parse(packet).map_err(|_| EnvelopeError::Content)?;
         Ok((Self { hops, origin }, header, packet))
     }
 }
@@ -107,7 +107,7 @@ mod tests {
     fn what_is_no_envelope_is_named() {
         let envelope = Envelope { hops: MAX_HOPS, origin: ClusterId::new(1).unwrap() };
         let good = enveloped(&envelope, &packet());
-        assert_eq!(Datagram::classify(good[0]), Datagram::Envelope);
+        assert_eq!(DatagramKind::classify(good[0]), DatagramKind::Envelope);
         assert!(Envelope::parse(&good).is_ok());
         let spoilt = |at: usize, byte: u8| {
             let mut datagram = good.clone();
@@ -130,7 +130,7 @@ mod tests {
         fn what_is_written_is_read(hops in 0..=MAX_HOPS, origin in 1..=ClusterId::MAX) {
             let envelope = Envelope { hops, origin: ClusterId::new(origin).unwrap() };
             let (packet, datagram) = (packet(), enveloped(&envelope, &packet()));
-            let header = Header::parse(&packet).unwrap();
+            let header = PacketHeader::parse(&packet).unwrap();
             prop_assert_eq!(Envelope::parse(&datagram), Ok((envelope, header, &packet[..])));
         }
 
@@ -142,8 +142,8 @@ mod tests {
             }
             if let Ok((envelope, header, packet)) = Envelope::parse(&bytes) {
                 prop_assert_eq!(enveloped(&envelope, packet), &bytes[..]);
-                prop_assert_eq!(Header::parse(packet), Ok(header));
-                prop_assert_eq!(Datagram::classify(bytes[0]), Datagram::Envelope);
+                prop_assert_eq!(PacketHeader::parse(packet), Ok(header));
+                prop_assert_eq!(DatagramKind::classify(bytes[0]), DatagramKind::Envelope);
             }
         }
     }

@@ -35,7 +35,7 @@ pub struct SignedEvidence {
 
 /// Why evidence is not a [`SignedEvidence`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadEvidence {
+pub enum SignedEvidenceError {
     /// There is no dot in it.
     #[error("the signature is missing")]
     Unsigned,
@@ -61,13 +61,13 @@ impl From<&SignedEvidence> for Evidence {
 }
 
 impl FromStr for SignedEvidence {
-    type Err = BadEvidence;
+    type Err = SignedEvidenceError;
 
-    fn from_str(evidence: &str) -> Result<Self, BadEvidence> {
-        let (text, signature) = evidence.split_once('.').ok_or(BadEvidence::Unsigned)?;
+    fn from_str(evidence: &str) -> Result<Self, SignedEvidenceError> {
+        let (text, signature) = evidence.split_once('.').ok_or(SignedEvidenceError::Unsigned)?;
         let text = BASE64URL_NOPAD.decode(text.as_bytes())?;
         let signature = BASE64URL_NOPAD.decode(signature.as_bytes())?;
-        Ok(Self { text: String::from_utf8(text).map_err(|_| BadEvidence::Text)?, signature })
+        Ok(Self { text: String::from_utf8(text).map_err(|_| SignedEvidenceError::Text)?, signature })
     }
 }
 

@@ -7,17 +7,17 @@
 pub mod cid;
 pub mod close;
 pub mod codec;
-pub mod ctl;
+pub mod control;
 pub mod data;
 pub mod datagram;
 pub mod envelope;
 pub mod evidence;
+pub mod join_token;
 pub mod link;
 mod mac;
 pub mod packet;
 pub mod peer;
 pub mod probe;
-pub mod token;
 pub mod view;
 
 pub use cid::{Cid, CidKey, CidKeys, CidKind};

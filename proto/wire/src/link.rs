@@ -227,7 +227,7 @@ pub struct PairReport {
     pub heard_ago_ms: u32,
     /// How long ago it said so, in milliseconds.
     pub said_ago_ms: u32,
-    /// What it makes of it, as in [`Heartbeat::hearing`].
+    /// What it makes of it, as in [`Heartbeat::status`].
     pub hearing: u8,
 }
 
@@ -283,23 +283,23 @@ pub struct Description {
 }
 
 /// Reads a list of so many elements, and takes a longer one for malformed before it reads more.
-pub(crate) fn at_most<'de, D: Deserializer<'de>, T: Deserialize<'de>, const MOST: usize>(
+pub(crate) fn at_most<'de, D: Deserializer<'de>, T: Deserialize<'de>, const MAX: usize>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {
-    struct AtMost<T, const MOST: usize>(PhantomData<T>);
+    struct AtMostVisitor<T, const MAX: usize>(PhantomData<T>);
 
-    impl<'de, T: Deserialize<'de>, const MOST: usize> Visitor<'de> for AtMost<T, MOST> {
+    impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for AtMostVisitor<T, MAX> {
         type Value = Vec<T>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            write!(f, "at most {MOST} elements")
+            write!(f, "at most {MAX} elements")
         }
 
         fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Vec<T>, A::Error> {
             let mut list = Vec::new();
             while let Some(element) = elements.next_element()? {
-                if list.len() == MOST {
-                    return Err(A::Error::invalid_length(MOST + 1, &self));
+                if list.len() == MAX {
+                    return Err(A::Error::invalid_length(MAX + 1, &self));
                 }
                 list.push(element);
             }
@@ -307,7 +307,7 @@ pub(crate) fn at_most<'de, D: Deserializer<'de>, T: Deserialize<'de>, const MOST
         }
     }
 
-    deserializer.deserialize_seq(AtMost::<T, MOST>(PhantomData))
+    deserializer.deserialize_seq(AtMostVisitor::<T, MAX>(PhantomData))
 }
 
 /// The speaker's cluster removed the link.

@@ -22,7 +22,7 @@ pub const MAX_DRY_RUN_REFUSALS: usize = 1024;
 
 /// Which method of the registry a call is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Method {
+pub enum RegistryMethod {
     /// Raft: append entries.
     Append,
     /// Raft: request a vote.
@@ -43,7 +43,7 @@ pub enum Method {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Call {
     /// The method.
-    pub method: Method,
+    pub method: RegistryMethod,
     /// Its argument.
     pub body: Vec<u8>,
 }

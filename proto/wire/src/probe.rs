@@ -13,9 +13,9 @@ use causeway_model::{ClusterId, Epoch, NodeId, WorkloadId};
 
 /// The length of a probe and of an answer, in bytes.
 pub const PROBE_LEN: usize = 64;
-const TAG_AT: usize = 48;
+const TAG_OFFSET: usize = 48;
 const PROBE: u8 = 0x01;
-const ANSWER: u8 = 0x02;
+const REPLY: u8 = 0x02;
 const VERSION: u8 = 1;
 
 /// Between whom a probe travels, and so under which key.
@@ -84,7 +84,7 @@ pub struct Probe {
     /// Whether packets go to this gateway now: it is told to expect the fast interval.
     pub in_use: bool,
     /// Whether the sender hears no answers any more, so that what is sent to it this way is probably lost, too.
-    pub deaf: bool,
+    pub replies_lost: bool,
 }
 
 /// Whether the responder takes packets.
@@ -98,7 +98,7 @@ pub enum ResponderState {
 
 /// The answer to a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct ProbeReply {
     /// Between whom it travels.
     pub scope: ProbeScope,
     /// Whether the responder takes packets.
@@ -130,13 +130,13 @@ fn u32_at(bytes: &[u8; PROBE_LEN], at: usize) -> u32 {
 }
 
 fn sign(bytes: &mut [u8; PROBE_LEN], key: &[u8; 32]) {
-    let tag = mac_tag(key, &[&bytes[..TAG_AT]]);
-    bytes[TAG_AT..].copy_from_slice(&tag[..PROBE_LEN - TAG_AT]);
+    let tag = mac_tag(key, &[&bytes[..TAG_OFFSET]]);
+    bytes[TAG_OFFSET..].copy_from_slice(&tag[..PROBE_LEN - TAG_OFFSET]);
 }
 
 /// Whether the tag of a probe or an answer is right under `key`.
 pub fn verify(bytes: &[u8; PROBE_LEN], key: &[u8; 32]) -> bool {
-    verify_tag(key, &[&bytes[..TAG_AT]], &bytes[TAG_AT..])
+    verify_tag(key, &[&bytes[..TAG_OFFSET]], &bytes[TAG_OFFSET..])
 }
 
 impl Probe {
@@ -148,7 +148,7 @@ impl Probe {
         b[8..16].copy_from_slice(&self.sender.to_be_bytes());
         b[16..24].copy_from_slice(&self.seq.to_be_bytes());
         b[24..40].copy_from_slice(&self.cookie);
-        b[47] = u8::from(self.in_use) | u8::from(self.deaf) << 1;
+        b[47] = u8::from(self.in_use) | u8::from(self.replies_lost) << 1;
         sign(&mut b, key);
         b
     }
@@ -166,12 +166,12 @@ impl Probe {
             seq: u64_at(bytes, 16),
             cookie: cookie_at(bytes),
             in_use: bytes[47] & 1 != 0,
-            deaf: bytes[47] & 2 != 0,
+            replies_lost: bytes[47] & 2 != 0,
         })
     }
 }
 
-impl Answer {
+impl ProbeReply {
     /// The bytes of the answer with its tag under `key`, which is the key of the probe.
     pub fn encode(&self, key: &[u8; 32]) -> [u8; PROBE_LEN] {
         let mut b = [0; PROBE_LEN];
@@ -179,7 +179,7 @@ impl Answer {
             ResponderState::Ready => 0,
             ResponderState::NotReady => 1,
         };
-        b[..4].copy_from_slice(&[ANSWER, VERSION, self.scope.byte(), state]);
+        b[..4].copy_from_slice(&[REPLY, VERSION, self.scope.byte(), state]);
         b[4..8].copy_from_slice(&self.interval_ms.to_be_bytes());
         b[8..16].copy_from_slice(&self.responder.to_be_bytes());
         b[16..24].copy_from_slice(&self.seq.to_be_bytes());
@@ -190,7 +190,7 @@ impl Answer {
 
     /// Reads an answer. Its tag is not checked: find the key by whom it is from, then call [`verify`].
     pub fn decode(bytes: &[u8; PROBE_LEN]) -> Option<Self> {
-        if bytes[0] != ANSWER || bytes[1] != VERSION {
+        if bytes[0] != REPLY || bytes[1] != VERSION {
             return None;
         }
         Some(Self {
@@ -214,7 +214,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn probe(seq: u64, [in_use, deaf]: [bool; 2]) -> Probe {
+    fn probe(seq: u64, [in_use, replies_lost]: [bool; 2]) -> Probe {
         Probe {
             scope: ProbeScope::Workload,
             epoch_bits: 3,
@@ -223,7 +223,7 @@ mod tests {
             seq,
             cookie: [9; 16],
             in_use,
-            deaf,
+            replies_lost,
         }
     }
 
@@ -244,13 +244,13 @@ mod tests {
             bytes[0] = kind;
             let mut all = [0; PROBE_LEN];
             all[..32].copy_from_slice(&bytes);
-            let _ = (Probe::decode(&all), Answer::decode(&all));
+            let _ = (Probe::decode(&all), ProbeReply::decode(&all));
         }
     }
 
     #[test]
     fn an_answer_is_read_as_written_and_is_not_a_probe() {
-        let answer = Answer {
+        let answer = ProbeReply {
             scope: ProbeScope::Link,
             state: ResponderState::NotReady,
             interval_ms: 20,
@@ -259,7 +259,7 @@ mod tests {
             cookie: [4; 16],
         };
         let bytes = answer.encode(&[3; 32]);
-        assert_eq!(Answer::decode(&bytes), Some(answer));
+        assert_eq!(ProbeReply::decode(&bytes), Some(answer));
         assert_eq!(Probe::decode(&bytes), None);
         assert!(verify(&bytes, &[3; 32]));
     }

@@ -4,8 +4,8 @@
 mod access;
 mod attestors;
 mod cluster;
+mod conditional;
 mod exports;
-mod guarded;
 mod keys;
 mod links;
 mod routes;

@@ -1,11 +1,12 @@
 //! The state machine itself: its state, and how a command passes through it.
 
-use crate::bound::{self, MAX_ACTOR_LEN, MAX_AUDIT_ENTRIES, TOMBSTONE_SECS, cut};
-use crate::persistent::PersistentMap;
+use crate::limits::{self, MAX_ACTOR_LEN, MAX_AUDIT_ENTRIES, TOMBSTONE_SECS, truncate};
+use crate::persistent_map::PersistentMap;
 use crate::vip::VipTable;
 use crate::{
-    AuditEntry, ClusterState, Command, CommandBody, Event, Exported, Invite, InviteId, Link, Refusal,
-    Revoked, RouteRecord, Service, Token, TokenId, TokenKind, TokenUser,
+    AuditEntry, CatalogEvent, ClusterState, Command, CommandBody, ExportRecord, InviteId, InviteRecord,
+    LinkRecord, Refusal, RevocationRecord, RouteRecord, ServiceRecord, TokenId, TokenKind, TokenRecord,
+    TokenUser,
 };
 use causeway_model::{
     AccessPolicy, AccessTarget, Attestor, ClusterName, GatewayFacts, GatewayName, Label, NodeId, PolicyName,
@@ -30,16 +31,16 @@ pub struct Catalog {
     /// Gateways that were removed, and when, in seconds since the Unix epoch.
     pub(crate) removed: BTreeMap<NodeId, u64>,
     /// Whose certificates are refused.
-    pub(crate) revoked: BTreeMap<RevokedSubject, Revoked>,
-    pub(crate) services: PersistentMap<ServiceName, Service>,
-    /// What each identity may serve: the other way round of [`Service::identities`].
+    pub(crate) revoked: BTreeMap<RevokedSubject, RevocationRecord>,
+    pub(crate) services: PersistentMap<ServiceName, ServiceRecord>,
+    /// What each identity may serve: the other way round of [`ServiceRecord::identities`].
     pub(crate) by_identity: PersistentMap<SpiffeId, PersistentMap<ServiceName, ()>>,
-    pub(crate) exports: PersistentMap<ServiceName, Exported>,
+    pub(crate) exports: PersistentMap<ServiceName, ExportRecord>,
     /// The other way round of [`Exported::handle`].
     pub(crate) by_handle: PersistentMap<ServiceHandle, ServiceName>,
-    pub(crate) links: PersistentMap<ClusterName, Link>,
-    pub(crate) tokens: PersistentMap<TokenId, Token>,
-    pub(crate) invites: PersistentMap<InviteId, Invite>,
+    pub(crate) links: PersistentMap<ClusterName, LinkRecord>,
+    pub(crate) tokens: PersistentMap<TokenId, TokenRecord>,
+    pub(crate) invites: PersistentMap<InviteId, InviteRecord>,
     /// When whom this cluster trusts last changed: its own roots, those of a linked cluster, or a revocation.
     pub(crate) trust_changed: Revision,
     /// When the part of it that is this cluster's own last changed: its roots, or a revocation of its certificates.
@@ -69,7 +70,7 @@ pub struct Catalog {
 
 /// What a command answers when it is carried out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Outcome {
+pub enum CommandOutcome {
     /// It is done; there is nothing to tell.
     Done,
     /// The token may be used once more by whoever asked.
@@ -106,27 +107,27 @@ pub enum Outcome {
 /// What became of a command.
 #[must_use]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Applied {
+pub struct AppliedCommand {
     /// The answer to whoever proposed it.
-    pub outcome: Result<Outcome, Refusal>,
+    pub outcome: Result<CommandOutcome, Refusal>,
     /// What changed, for watchers. A refused command may still have purged what had expired.
-    pub events: Vec<Event>,
+    pub events: Vec<CatalogEvent>,
 }
 
 /// When and for whom a command is applied.
 #[derive(Clone, Copy)]
-pub(crate) struct Context<'a> {
+pub(crate) struct CommandContext<'a> {
     pub(crate) revision: Revision,
     pub(crate) at: u64,
     pub(crate) by: &'a str,
 }
 
 /// What a command that was carried out answers, and what it changed.
-pub(crate) type Effect = (Outcome, Vec<Event>);
+pub(crate) type CommandEffect = (CommandOutcome, Vec<CatalogEvent>);
 
 /// The effect of a command that answers nothing.
-pub(crate) fn done(events: impl Into<Vec<Event>>) -> Effect {
-    (Outcome::Done, events.into())
+pub(crate) fn done(events: impl Into<Vec<CatalogEvent>>) -> CommandEffect {
+    (CommandOutcome::Done, events.into())
 }
 
 impl Catalog {
@@ -135,7 +136,7 @@ impl Catalog {
 
     /// How many of the last fields a catalog encoded in the layout `version` lacks, or nothing if this release does not know that
     /// layout. Empty, each of them is one zero byte.
-    pub fn lacks(version: u16) -> Option<usize> {
+    pub fn missing_fields(version: u16) -> Option<usize> {
         match version {
             Self::VERSION => Some(0),
             2 => Some(1), // names of gateways
@@ -160,31 +161,31 @@ impl Catalog {
     /// A refused command changes nothing except that it is audited and that long expired tokens and invites are purged. Every command
     /// is audited but those that are not to be ([`CommandBody::is_audited`]).
     /// A revision that is not newer than the catalog's changes nothing at all, so a log may be replayed.
-    pub fn apply(&mut self, revision: Revision, command: &Command) -> Applied {
+    pub fn apply(&mut self, revision: Revision, command: &Command) -> AppliedCommand {
         if revision <= self.revision {
             let refusal = Refusal::RevisionReplayed { have: self.revision, asked: revision };
-            return Applied { outcome: Err(refusal), events: Vec::new() };
+            return AppliedCommand { outcome: Err(refusal), events: Vec::new() };
         }
         self.revision = revision;
         let mut events = Vec::new();
         self.purge(command.at, &mut events);
-        let context = Context { revision, at: command.at, by: &command.by };
+        let context = CommandContext { revision, at: command.at, by: &command.by };
         let outcome =
-            match bound::check_actor(&command.by).and_then(|()| self.execute(context, &command.body)) {
+            match limits::check_actor(&command.by).and_then(|()| self.execute(context, &command.body)) {
                 Ok((outcome, new)) => {
                     let known = events.len();
-                    let new: Vec<Event> =
+                    let new: Vec<CatalogEvent> =
                         new.into_iter().filter(|event| !events[..known].contains(event)).collect();
                     events.extend(new);
                     Ok(outcome)
                 }
                 Err(refusal) => Err(refusal),
             };
-        self.record(context, &command.body, outcome.as_ref().err());
-        Applied { outcome, events }
+        self.record_audit(context, &command.body, outcome.as_ref().err());
+        AppliedCommand { outcome, events }
     }
 
-    fn execute(&mut self, context: Context<'_>, body: &CommandBody) -> Result<Effect, Refusal> {
+    fn execute(&mut self, context: CommandContext<'_>, body: &CommandBody) -> Result<CommandEffect, Refusal> {
         match body {
             CommandBody::InitCluster(c) => self.init_cluster(context, c),
             CommandBody::AddGateway(c) => self.add_gateway(&c.facts),
@@ -229,39 +230,44 @@ impl Catalog {
     }
 
     /// Forgets tokens and invites that expired a while before `at`, and revocations that refuse nothing any more.
-    fn purge(&mut self, at: u64, events: &mut Vec<Event>) {
+    fn purge(&mut self, at: u64, events: &mut Vec<CatalogEvent>) {
         if at < self.purge_at {
             return;
         }
         let revocations = self.revoked.len();
         self.revoked.retain(|_, revoked| revoked.ends_at > at);
         if self.revoked.len() < revocations {
-            self.own_trust_changes(self.revision);
-            events.push(Event::ClusterChanged);
+            self.mark_own_trust_changed(self.revision);
+            events.push(CatalogEvent::ClusterChanged);
         }
         let before = self.tokens.len() + self.invites.len();
-        self.tokens.retain(|_, token| ends(token.expires_at) > at);
-        self.invites.retain(|_, invite| ends(invite.expires_at) > at);
-        let tokens = self.tokens.values().map(|token| ends(token.expires_at));
-        let invites = self.invites.values().map(|invite| ends(invite.expires_at));
+        self.tokens.retain(|_, token| purge_time(token.expires_at) > at);
+        self.invites.retain(|_, invite| purge_time(invite.expires_at) > at);
+        let tokens = self.tokens.values().map(|token| purge_time(token.expires_at));
+        let invites = self.invites.values().map(|invite| purge_time(invite.expires_at));
         let revocations = self.revoked.values().map(|revoked| revoked.ends_at);
         self.purge_at = tokens.chain(invites).chain(revocations).min().unwrap_or(u64::MAX);
         if self.tokens.len() + self.invites.len() < before {
-            events.push(Event::TokensChanged);
+            events.push(CatalogEvent::TokensChanged);
         }
     }
 
     /// Whom this cluster trusts changes at `revision`, by something that this cluster says of itself.
-    pub(crate) fn own_trust_changes(&mut self, revision: Revision) {
+    pub(crate) fn mark_own_trust_changed(&mut self, revision: Revision) {
         (self.trust_changed, self.own_trust_changed) = (revision, revision);
     }
 
     /// Sees to it that something which expires at `expires_at` is purged in time.
-    pub(crate) fn purge_after(&mut self, expires_at: u64) {
-        self.purge_at = self.purge_at.min(ends(expires_at));
+    pub(crate) fn schedule_purge(&mut self, expires_at: u64) {
+        self.purge_at = self.purge_at.min(purge_time(expires_at));
     }
 
-    pub(crate) fn record(&mut self, context: Context<'_>, body: &CommandBody, refused: Option<&Refusal>) {
+    pub(crate) fn record_audit(
+        &mut self,
+        context: CommandContext<'_>,
+        body: &CommandBody,
+        refused: Option<&Refusal>,
+    ) {
         let refused_as_a_whole = matches!(body, CommandBody::ChangeAll(_)) && refused.is_some();
         if !body.is_audited() && !refused_as_a_whole {
             return;
@@ -272,15 +278,15 @@ impl Catalog {
         self.audit.push_back(Arc::new(AuditEntry {
             revision: context.revision,
             at: context.at,
-            by: cut(context.by, MAX_ACTOR_LEN).to_owned(),
+            by: truncate(context.by, MAX_ACTOR_LEN).to_owned(),
             command: body.name().to_owned(),
-            subject: cut(&body.subject(), 256).to_owned(),
+            subject: truncate(&body.subject(), 256).to_owned(),
             refused: refused.cloned(),
         }));
     }
 }
 
 /// When something that expires at `expires_at` is forgotten.
-fn ends(expires_at: u64) -> u64 {
+fn purge_time(expires_at: u64) -> u64 {
     expires_at.saturating_add(TOMBSTONE_SECS)
 }

@@ -3,7 +3,7 @@
 mod access;
 mod attestor;
 mod cluster;
-mod guarded;
+mod conditional;
 mod link;
 mod route;
 mod service;
@@ -16,7 +16,7 @@ pub use attestor::{AdmitWorkload, RemoveAttestor, SetAttestor};
 pub use cluster::{
     AddGateway, DrainGateway, DropKeys, InitCluster, NameGateway, RemoveGateway, RotateKeys, UpdateGateway,
 };
-pub use guarded::{Change, ChangeAll, ChangeIf, LinkIntent, Witness};
+pub use conditional::{ChangeAll, ChangeIf, LinkPrecondition, Precondition, ResourceChange};
 pub use link::{
     CreateInvite, EstablishLink, MergeRule, PauseLink, RemoveLink, RevokeInvite, SetLinkPolicy, StalePolicy,
     UpdateLinkPeer,
@@ -194,7 +194,7 @@ impl CommandBody {
     }
 
     /// The number that a member must know to read this one: a change with a condition is one of the changes it can hold.
-    pub fn needs(&self) -> u16 {
+    pub fn required_number(&self) -> u16 {
         let number = match self {
             // who knows this command knows everything that came later to older ones
             Self::ChangeAll(c) => {
@@ -208,11 +208,11 @@ impl CommandBody {
         };
         if number >= Self::AFTER_EXTENSIONS {
             number
-        } else if self.routes().any(|route| route.is_of_later_release()) {
+        } else if self.routes().any(|route| route.needs_later_release()) {
             Self::AFTER_EXTENSIONS
         } else if self.has_opaque_ports() {
             Self::OPAQUE_PORTS
-        } else if self.routes().any(|route| route.says_who_counts()) {
+        } else if self.routes().any(|route| route.has_rate_limit_scope()) {
             Self::CLIENT_LIMITS
         } else if self.denies_by_inner_claims() {
             Self::INNER_CLAIMS
@@ -229,8 +229,8 @@ impl CommandBody {
                 services.iter().any(|service| opaque(&service.ports))
             }
             Self::ChangeIf(c) => {
-                matches!(&c.was, Witness::Service(Some(ports)) if opaque(ports))
-                    || matches!(&c.change, Change::DeclarePorts(c) if opaque(&c.ports))
+                matches!(&c.was, Precondition::Service(Some(ports)) if opaque(ports))
+                    || matches!(&c.change, ResourceChange::DeclarePorts(c) if opaque(&c.ports))
             }
             _ => false,
         }
@@ -241,8 +241,8 @@ impl CommandBody {
         let (before, after) = match self {
             Self::SetRoute(c) => (None, Some(&c.route)),
             Self::ChangeIf(c) => (
-                if let Witness::Route(route) = &c.was { route.as_ref() } else { None },
-                if let Change::SetRoute(c) = &c.change { Some(&c.route) } else { None },
+                if let Precondition::Route(route) = &c.was { route.as_ref() } else { None },
+                if let ResourceChange::SetRoute(c) = &c.change { Some(&c.route) } else { None },
             ),
             _ => (None, None),
         };
@@ -251,9 +251,9 @@ impl CommandBody {
 
     fn denies_by_inner_claims(&self) -> bool {
         match self {
-            Self::SetAccessPolicy(c) => c.policy.denies_by_inner_claims(),
+            Self::SetAccessPolicy(c) => c.policy.denies_by_nested_claims(),
             Self::ChangeIf(c) => {
-                matches!(&c.change, Change::SetAccessPolicy(c) if c.policy.denies_by_inner_claims())
+                matches!(&c.change, ResourceChange::SetAccessPolicy(c) if c.policy.denies_by_nested_claims())
             }
             _ => false,
         }

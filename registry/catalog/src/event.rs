@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// One thing that changed. An event names the thing and not its new value: a watcher reads that from the catalog, whose
 /// revision is the event's or newer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Event {
+pub enum CatalogEvent {
     /// The cluster's facts or CA.
     ClusterChanged,
     /// The list of the cluster's own gateways.

@@ -1,9 +1,9 @@
 //! What can be read from a catalog. All of it is the state at [`Catalog::revision`], in the order of names and numbers.
 
-use crate::persistent::PersistentMap;
+use crate::persistent_map::PersistentMap;
 use crate::{
-    AuditEntry, Catalog, ClusterState, Exported, Invite, InviteId, Link, Refusal, Revoked, RouteRecord,
-    Service, Token, TokenId, TokenUser,
+    AuditEntry, Catalog, ClusterState, ExportRecord, InviteId, InviteRecord, LinkRecord, Refusal,
+    RevocationRecord, RouteRecord, ServiceRecord, TokenId, TokenRecord, TokenUser,
 };
 use causeway_model::{
     AccessPolicy, AccessTarget, Attestor, ClusterId, ClusterName, GatewayFacts, GatewayName, Label, NodeId,
@@ -45,7 +45,7 @@ impl Catalog {
     }
 
     /// When that gateway was removed, in seconds since the Unix epoch; known of the last 4,096.
-    pub fn removed(&self, node: NodeId) -> Option<u64> {
+    pub fn removed_at(&self, node: NodeId) -> Option<u64> {
         self.removed.get(&node).copied()
     }
 
@@ -61,27 +61,27 @@ impl Catalog {
     }
 
     /// Whose certificates are refused.
-    pub fn revoked(&self) -> impl ExactSizeIterator<Item = &Revoked> {
+    pub fn revoked(&self) -> impl ExactSizeIterator<Item = &RevocationRecord> {
         self.revoked.values()
     }
 
     /// All services.
-    pub fn services(&self) -> impl ExactSizeIterator<Item = &Service> {
+    pub fn services(&self) -> impl ExactSizeIterator<Item = &ServiceRecord> {
         self.services.values()
     }
 
     /// The services whose names come after `name`, in their order, without a look at those before it; all of them when there is none.
-    pub fn services_after(&self, name: Option<&ServiceName>) -> impl Iterator<Item = &Service> {
+    pub fn services_after(&self, name: Option<&ServiceName>) -> impl Iterator<Item = &ServiceRecord> {
         self.services.after(name).map(|(_, service)| service)
     }
 
     /// The service with that name.
-    pub fn service(&self, name: &ServiceName) -> Option<&Service> {
+    pub fn service(&self, name: &ServiceName) -> Option<&ServiceRecord> {
         self.services.get(name)
     }
 
     /// The services that `identity` may serve.
-    pub fn services_of(&self, identity: &SpiffeId) -> impl Iterator<Item = &Service> {
+    pub fn services_of(&self, identity: &SpiffeId) -> impl Iterator<Item = &ServiceRecord> {
         let names = self.by_identity.get(identity).into_iter().flat_map(PersistentMap::keys);
         names.filter_map(|name| self.services.get(name))
     }
@@ -96,17 +96,17 @@ impl Catalog {
     }
 
     /// All exports.
-    pub fn exports(&self) -> impl ExactSizeIterator<Item = &Exported> {
+    pub fn exports(&self) -> impl ExactSizeIterator<Item = &ExportRecord> {
         self.exports.values()
     }
 
     /// The export of that service.
-    pub fn export_of(&self, service: &ServiceName) -> Option<&Exported> {
+    pub fn export_of(&self, service: &ServiceName) -> Option<&ExportRecord> {
         self.exports.get(service)
     }
 
     /// What is exported to `cluster`, linked or not.
-    pub fn exports_to(&self, cluster: &ClusterName) -> impl Iterator<Item = &Exported> {
+    pub fn exports_to(&self, cluster: &ClusterName) -> impl Iterator<Item = &ExportRecord> {
         self.exports.values().filter(move |export| export.to.includes(cluster))
     }
 
@@ -118,53 +118,53 @@ impl Catalog {
     }
 
     /// The export that has that handle.
-    pub fn service_by_handle(&self, handle: ServiceHandle) -> Option<&Exported> {
+    pub fn service_by_handle(&self, handle: ServiceHandle) -> Option<&ExportRecord> {
         self.exports.get(self.by_handle.get(&handle)?)
     }
 
     /// All links.
-    pub fn links(&self) -> impl ExactSizeIterator<Item = &Link> {
+    pub fn links(&self) -> impl ExactSizeIterator<Item = &LinkRecord> {
         self.links.values()
     }
 
     /// The link to the cluster of that name.
-    pub fn link(&self, cluster: &ClusterName) -> Option<&Link> {
+    pub fn link(&self, cluster: &ClusterName) -> Option<&LinkRecord> {
         self.links.get(cluster)
     }
 
     /// The link to the cluster of that trust domain.
-    pub fn link_by_domain(&self, trust_domain: &TrustDomain) -> Option<&Link> {
+    pub fn link_by_domain(&self, trust_domain: &TrustDomain) -> Option<&LinkRecord> {
         self.links.values().find(|link| link.peer.trust_domain == *trust_domain)
     }
 
     /// The link to the cluster of that id.
-    pub fn link_by_id(&self, id: ClusterId) -> Option<&Link> {
+    pub fn link_by_id(&self, id: ClusterId) -> Option<&LinkRecord> {
         self.links.values().find(|link| link.peer.id == id)
     }
 
     /// All tokens, dead ones too for a while.
-    pub fn tokens(&self) -> impl ExactSizeIterator<Item = &Token> {
+    pub fn tokens(&self) -> impl ExactSizeIterator<Item = &TokenRecord> {
         self.tokens.values()
     }
 
-    /// The token with that number. [`Token::check_for`] tells whether it can be used.
-    pub fn token(&self, id: TokenId) -> Option<&Token> {
+    /// The token with that number. [`TokenRecord::check_for`] tells whether it can be used.
+    pub fn token(&self, id: TokenId) -> Option<&TokenRecord> {
         self.tokens.get(&id)
     }
 
-    /// Has `user` used that token? Known of the last 1,000 uses of all tokens. [`Token::check_again`] tells whether it may be
-    /// answered once more.
+    /// Has `user` used that token? Known of the last 1,000 uses of all tokens.
+    /// [`TokenRecord::check_retry`] tells whether it may be answered once more.
     pub fn used_by(&self, id: TokenId, user: TokenUser) -> bool {
         self.last_uses.contains(&(id, user))
     }
 
     /// All link invites, dead ones too for a while.
-    pub fn invites(&self) -> impl ExactSizeIterator<Item = &Invite> {
+    pub fn invites(&self) -> impl ExactSizeIterator<Item = &InviteRecord> {
         self.invites.values()
     }
 
-    /// The link invite with that number. [`Invite::check_for`] tells whether it can be used.
-    pub fn invite(&self, id: InviteId) -> Option<&Invite> {
+    /// The link invite with that number. [`InviteRecord::check_for`] tells whether it can be used.
+    pub fn invite(&self, id: InviteId) -> Option<&InviteRecord> {
         self.invites.get(&id)
     }
 
@@ -179,7 +179,7 @@ impl Catalog {
     }
 
     /// How many names have a virtual address, of at most [`crate::MAX_VIPS`].
-    pub fn vips(&self) -> usize {
+    pub fn vip_count(&self) -> usize {
         self.vips.len()
     }
 

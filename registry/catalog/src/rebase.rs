@@ -13,11 +13,11 @@ impl Catalog {
             return;
         }
         self.revision = revision;
-        self.own_trust_changes(revision);
+        self.mark_own_trust_changed(revision);
         if let Some(cluster) = &mut self.cluster {
             cluster.ca.roots_changed = revision;
         }
-        self.links.change_where(|_| true, |link| link.trust_changed = revision);
+        self.links.update_where(|_| true, |link| link.trust_changed = revision);
     }
 
     /// Gives the cluster one gateway, `gateway`, in the place of all that it had: those are removed for good, at `at` in seconds

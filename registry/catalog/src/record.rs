@@ -10,8 +10,8 @@ mod trust;
 
 pub use audit::AuditEntry;
 pub use cluster::{CaState, ClusterState, StagedCa};
-pub use link::{Invite, InviteState, Link};
+pub use link::{InviteRecord, InviteState, LinkRecord};
 pub use route::RouteRecord;
-pub use service::{Exported, Service};
-pub use token::Token;
-pub use trust::Revoked;
+pub use service::{ExportRecord, ServiceRecord};
+pub use token::TokenRecord;
+pub use trust::RevocationRecord;

@@ -1,7 +1,7 @@
 //! Why a command was not carried out.
 
-use crate::bound::{MAX_VIPS, cut};
-use crate::{Bound, InviteId, TokenId};
+use crate::limits::{MAX_VIPS, truncate};
+use crate::{CatalogLimit, InviteId, TokenId};
 use causeway_model::{
     ClusterId, ClusterName, Epoch, GatewayRole, Label, NodeId, PolicyName, PortSet, Revision, Revocation,
     RevokedSubject, RouteName, ServiceHandle, ServiceName, SpiffeId, TrustDomain, VipName,
@@ -70,7 +70,7 @@ refusals! {
     "limit of {} {bound} reached: remove what is no longer needed, then ask again", bound.limit() =>
     "limit-reached" LimitReached {
         /// What there are too many of.
-        bound: Bound,
+        bound: CatalogLimit,
     }
 
     /// The gateway is known, with other facts.
@@ -494,6 +494,6 @@ refusals! {
 impl Refusal {
     /// A value `value` of kind `what` that breaks `rule`.
     pub(crate) fn invalid(what: &str, value: &str, rule: &str) -> Self {
-        Self::Invalid { what: what.to_owned(), value: cut(value, 128).to_owned(), rule: rule.to_owned() }
+        Self::Invalid { what: what.to_owned(), value: truncate(value, 128).to_owned(), rule: rule.to_owned() }
     }
 }

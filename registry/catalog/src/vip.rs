@@ -1,6 +1,6 @@
 //! Which virtual address each name has.
 
-use crate::bound::MAX_VIPS;
+use crate::limits::MAX_VIPS;
 use causeway_model::{ParseError, Vip, VipName};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Serialize, Serializer};
@@ -20,28 +20,28 @@ const PAGE_BITS: u32 = 14;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "Vec<(Vip, String)>")]
 pub(crate) struct VipTable {
-    pages: Arc<BTreeMap<u32, Arc<Page>>>,
+    pages: Arc<BTreeMap<u32, Arc<VipPage>>>,
     len: usize,
 }
 
-type Page = BTreeMap<Vip, Arc<str>>;
+type VipPage = BTreeMap<Vip, Arc<str>>;
 
 /// How many numbers and names there may be.
 #[derive(Clone, Copy, Debug)]
-struct Space {
+struct VipSpace {
     /// Numbers from 1 to this one.
     numbers: u32,
     names: usize,
 }
 
 /// Of the mesh.
-const SPACE: Space = Space { numbers: Vip::MAX, names: MAX_VIPS };
+const SPACE: VipSpace = VipSpace { numbers: Vip::MAX, names: MAX_VIPS };
 
 /// Where the search for a name ended.
-enum Place {
-    Its(Vip),
-    Free(Vip),
-    Nowhere,
+enum VipSlot {
+    Occupied(Vip),
+    Vacant(Vip),
+    Full,
 }
 
 impl VipTable {
@@ -65,36 +65,36 @@ impl VipTable {
         self.allocate_in(SPACE, name)
     }
 
-    fn vip_in(&self, space: Space, name: &VipName) -> Option<Vip> {
+    fn vip_in(&self, space: VipSpace, name: &VipName) -> Option<Vip> {
         match self.search(space, &name.to_string()) {
-            Place::Its(vip) => Some(vip),
-            Place::Free(_) | Place::Nowhere => None,
+            VipSlot::Occupied(vip) => Some(vip),
+            VipSlot::Vacant(_) | VipSlot::Full => None,
         }
     }
 
-    fn allocate_in(&mut self, space: Space, name: &VipName) -> Option<Vip> {
+    fn allocate_in(&mut self, space: VipSpace, name: &VipName) -> Option<Vip> {
         let text = name.to_string();
         match self.search(space, &text) {
-            Place::Its(vip) => Some(vip),
-            Place::Free(vip) if self.len < space.names => {
+            VipSlot::Occupied(vip) => Some(vip),
+            VipSlot::Vacant(vip) if self.len < space.names => {
                 self.insert(vip, text.into());
                 Some(vip)
             }
-            Place::Free(_) | Place::Nowhere => None,
+            VipSlot::Vacant(_) | VipSlot::Full => None,
         }
     }
 
-    fn search(&self, space: Space, text: &str) -> Place {
-        let mut number = home(space, text);
+    fn search(&self, space: VipSpace, text: &str) -> VipSlot {
+        let mut number = initial_slot(space, text);
         for _ in 0..space.numbers {
-            let Some(vip) = Vip::new(number) else { return Place::Nowhere };
+            let Some(vip) = Vip::new(number) else { return VipSlot::Full };
             match self.text(vip) {
-                None => return Place::Free(vip),
-                Some(known) if known == text => return Place::Its(vip),
+                None => return VipSlot::Vacant(vip),
+                Some(known) if known == text => return VipSlot::Occupied(vip),
                 Some(_) => number = number % space.numbers + 1,
             }
         }
-        Place::Nowhere
+        VipSlot::Full
     }
 
     fn text(&self, vip: Vip) -> Option<&str> {
@@ -113,7 +113,7 @@ impl VipTable {
 }
 
 /// Where the search for `text` begins: the first 24 bits of its SHA-256 (FIPS 180-4), which every replica computes alike.
-fn home(space: Space, text: &str) -> u32 {
+fn initial_slot(space: VipSpace, text: &str) -> u32 {
     let hash = Sha256::digest(text);
     u32::from_be_bytes([0, hash[0], hash[1], hash[2]]) % space.numbers + 1
 }
@@ -175,7 +175,7 @@ mod tests {
         let mut at: BTreeMap<u32, VipName> = BTreeMap::new();
         let collision = (0..).find_map(|n| {
             let name = name(n);
-            let other = at.insert(home(SPACE, &name.to_string()), name.clone())?;
+            let other = at.insert(initial_slot(SPACE, &name.to_string()), name.clone())?;
             Some((other, name))
         });
         let (first, second) = collision.unwrap();
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn a_full_space_gives_nothing_and_keeps_what_it_gave() {
-        let space = Space { numbers: 7, names: 7 };
+        let space = VipSpace { numbers: 7, names: 7 };
         let mut table = VipTable::default();
         let given: Vec<Vip> = (0..7).map(|n| table.allocate_in(space, &name(n)).unwrap()).collect();
         let numbers: std::collections::BTreeSet<u32> = given.iter().map(|vip| vip.get()).collect();
@@ -200,7 +200,7 @@ mod tests {
         for (n, vip) in (0..).zip(given) {
             assert_eq!(table.allocate_in(space, &name(n)), Some(vip));
         }
-        let few = Space { names: 2, ..SPACE };
+        let few = VipSpace { names: 2, ..SPACE };
         let mut table = VipTable::default();
         assert!(table.allocate_in(few, &name(1)).is_some() && table.allocate_in(few, &name(2)).is_some());
         assert!(table.allocate_in(few, &name(3)).is_none() && table.allocate_in(few, &name(2)).is_some());
@@ -233,7 +233,7 @@ mod tests {
             numbers in 20..60_u32,
             stored in 0..80_usize,
         ) {
-            let space = Space { numbers, names: 30 };
+            let space = VipSpace { numbers, names: 30 };
             let (mut table, mut other) = (VipTable::default(), VipTable::default());
             let mut given: BTreeMap<u32, Vip> = BTreeMap::new();
             for (step, n) in asked.into_iter().enumerate() {

@@ -9,11 +9,11 @@ use causeway_wire::view::ExportSummary;
 
 /// The hash of `summary`, all of it.
 pub(crate) fn hash(summary: &ExportSummary) -> u64 {
-    let mut hash = Hash(0xcbf2_9ce4_8422_2325);
-    hash.text(summary.name.namespace().as_str());
-    hash.text(summary.name.service().as_str());
-    hash.number(summary.handle.0);
-    hash.number(summary.ports.iter().count() as u64);
+    let mut hash = OfferHasher(0xcbf2_9ce4_8422_2325);
+    hash.write_str(summary.name.namespace().as_str());
+    hash.write_str(summary.name.service().as_str());
+    hash.write_u64(summary.handle.0);
+    hash.write_u64(summary.ports.iter().count() as u64);
     for port in summary.ports.iter() {
         let protocol = match port.protocol {
             Protocol::Tcp => 1,
@@ -22,19 +22,19 @@ pub(crate) fn hash(summary: &ExportSummary) -> u64 {
             Protocol::Grpc => 4,
             Protocol::Opaque => 5,
         };
-        hash.number(u64::from(port.port) << 8 | protocol);
+        hash.write_u64(u64::from(port.port) << 8 | protocol);
     }
-    hash.number(summary.identities.len() as u64);
+    hash.write_u64(summary.identities.len() as u64);
     for identity in &summary.identities {
-        hash.text(identity.trust_domain().as_str());
-        hash.text(identity.path());
+        hash.write_str(identity.trust_domain().as_str());
+        hash.write_str(identity.path());
     }
-    hash.number(u64::from(summary.healthy) << 32 | u64::from(summary.total));
-    hash.number(summary.localities.len() as u64);
+    hash.write_u64(u64::from(summary.healthy) << 32 | u64::from(summary.total));
+    hash.write_u64(summary.localities.len() as u64);
     for (locality, count) in &summary.localities {
-        hash.text(&locality.region);
-        hash.text(&locality.zone);
-        hash.number(u64::from(*count));
+        hash.write_str(&locality.region);
+        hash.write_str(&locality.zone);
+        hash.write_u64(u64::from(*count));
     }
     mix(hash.0)
 }
@@ -44,19 +44,19 @@ pub(crate) fn term(handle: ServiceHandle, hash: u64) -> u64 {
     mix(mix(handle.0) ^ hash)
 }
 
-struct Hash(u64);
+struct OfferHasher(u64);
 
-impl Hash {
-    fn number(&mut self, number: u64) {
-        self.0 = (self.0 ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
+impl OfferHasher {
+    fn write_u64(&mut self, write_u64: u64) {
+        self.0 = (self.0 ^ write_u64).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
     }
 
-    fn text(&mut self, text: &str) {
-        self.number(text.len() as u64);
-        for chunk in text.as_bytes().chunks(8) {
+    fn write_str(&mut self, write_str: &str) {
+        self.write_u64(write_str.len() as u64);
+        for chunk in write_str.as_bytes().chunks(8) {
             let mut word = [0; 8];
             word[..chunk.len()].copy_from_slice(chunk);
-            self.number(u64::from_le_bytes(word));
+            self.write_u64(u64::from_le_bytes(word));
         }
     }
 }

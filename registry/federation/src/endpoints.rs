@@ -1,7 +1,7 @@
 //! The endpoints of one peer's services that are in use here.
 
-use crate::fault::check_locality;
 use crate::import::ImportRules;
+use crate::offer_validation::check_locality;
 use causeway_model::{ClusterId, ServiceHandle};
 use causeway_wire::cid::CidKind;
 use causeway_wire::link::{Endpoints, MAX_LINK_ENDPOINTS};
@@ -14,11 +14,11 @@ const WEIGHTS: std::ops::RangeInclusive<u16> = 1..=1000;
 
 /// The endpoints of a service as a peer told them last.
 #[derive(Clone, Debug, PartialEq)]
-pub struct HeldEndpoints {
+pub struct CachedEndpoints {
     /// The endpoints, each instance once; the random half of their ids is 0.
     pub endpoints: Vec<EndpointView>,
     /// When they were told.
-    pub told: Instant,
+    pub received_at: Instant,
 }
 
 /// What a frame of endpoints came to.
@@ -29,7 +29,7 @@ pub struct EndpointChange {
     /// How many endpoints were dropped as unacceptable.
     pub dropped: usize,
     /// The frame was for a service that is not in use here and was ignored.
-    pub unasked: bool,
+    pub unsolicited: bool,
 }
 
 /// The endpoints of one peer's services in use.
@@ -40,7 +40,7 @@ pub struct EndpointCache {
     peer: ClusterId,
     max_endpoints: usize,
     used: BTreeSet<ServiceHandle>,
-    held: BTreeMap<ServiceHandle, HeldEndpoints>,
+    cached: BTreeMap<ServiceHandle, CachedEndpoints>,
     dropped: u64,
 }
 
@@ -51,26 +51,26 @@ impl EndpointCache {
             peer: rules.peer.id,
             max_endpoints: rules.max_endpoints.min(MAX_LINK_ENDPOINTS),
             used: BTreeSet::new(),
-            held: BTreeMap::new(),
+            cached: BTreeMap::new(),
             dropped: 0,
         }
     }
 
     /// These services are in use and no others: the endpoints of others are forgotten.
     pub fn set_used(&mut self, used: BTreeSet<ServiceHandle>) {
-        self.held.retain(|handle, _| used.contains(handle));
+        self.cached.retain(|handle, _| used.contains(handle));
         self.used = used;
     }
 
     /// The peer told the endpoints of a service. Unacceptable ones are dropped, and so is what exceeds the bound.
-    pub fn handle_endpoints(&mut self, now: Instant, told: Endpoints) -> EndpointChange {
-        if !self.used.contains(&told.handle) {
-            self.dropped += told.endpoints.len() as u64;
-            return EndpointChange { unasked: true, dropped: told.endpoints.len(), changed: false };
+    pub fn handle_endpoints(&mut self, now: Instant, frame: Endpoints) -> EndpointChange {
+        if !self.used.contains(&frame.handle) {
+            self.dropped += frame.endpoints.len() as u64;
+            return EndpointChange { unsolicited: true, dropped: frame.endpoints.len(), changed: false };
         }
-        let count = told.endpoints.len();
+        let count = frame.endpoints.len();
         let mut instances = BTreeSet::new();
-        let endpoints: Vec<EndpointView> = told
+        let endpoints: Vec<EndpointView> = frame
             .endpoints
             .into_iter()
             .filter(|endpoint| self.is_acceptable(endpoint) && instances.insert(endpoint.instance))
@@ -78,21 +78,21 @@ impl EndpointCache {
             // the random half is the client's to choose; without it, what several gateways tell is the same
             .map(|endpoint| EndpointView { cid: endpoint.cid.with_random(0), ..endpoint })
             .collect();
-        let old = self.held.get(&told.handle).map_or(&[][..], |held| &held.endpoints);
-        let known = self.held.contains_key(&told.handle);
+        let old = self.cached.get(&frame.handle).map_or(&[][..], |cached| &cached.endpoints);
+        let known = self.cached.contains_key(&frame.handle);
         let change = EndpointChange {
             changed: !known || old != endpoints,
             dropped: count - endpoints.len(),
-            unasked: false,
+            unsolicited: false,
         };
         self.dropped += change.dropped as u64;
-        self.held.insert(told.handle, HeldEndpoints { endpoints, told: now });
+        self.cached.insert(frame.handle, CachedEndpoints { endpoints, received_at: now });
         change
     }
 
     /// The endpoints of `handle`; `None` until the peer told them.
-    pub fn get(&self, handle: ServiceHandle) -> Option<&HeldEndpoints> {
-        self.held.get(&handle)
+    pub fn get(&self, handle: ServiceHandle) -> Option<&CachedEndpoints> {
+        self.cached.get(&handle)
     }
 
     /// How many endpoints were dropped so far.
@@ -153,7 +153,7 @@ mod tests {
     fn only_endpoint_ids_of_the_peer_are_taken() {
         let (mut cache, now) = (cache(), Instant::now());
         let good = endpoint(1, 2, 1, 0);
-        let workload = CidKey::new(Epoch(1), [1; 16]).mint(id(2), WorkloadId(9), 1);
+        let workload = CidKey::new(Epoch(1), [1; 16]).encode(id(2), WorkloadId(9), 1);
         let bad = [
             endpoint(2, 3, 1, 1),
             EndpointView { cid: Cid::service(id(2), ServiceHandle(1), 9), ..endpoint(3, 2, 1, 1) },
@@ -166,7 +166,7 @@ mod tests {
             endpoint(1, 2, 1, 2),
         ];
         let change = cache.handle_endpoints(now, told([vec![good.clone()], bad.into()].concat()));
-        assert_eq!(change, EndpointChange { changed: true, dropped: 9, unasked: false });
+        assert_eq!(change, EndpointChange { changed: true, dropped: 9, unsolicited: false });
         assert_eq!(cache.get(ServiceHandle(1)).unwrap().endpoints, [good]);
         assert_eq!(cache.dropped(), 9);
     }
@@ -176,8 +176,8 @@ mod tests {
         let (mut cache, now) = (cache(), Instant::now());
         let many = (0..100).map(|i| endpoint(i, 2, 1, i)).collect();
         assert_eq!(cache.handle_endpoints(now, told(many)).dropped, 100 - MAX_LINK_ENDPOINTS);
-        let unasked = Endpoints { handle: ServiceHandle(7), endpoints: vec![endpoint(1, 2, 1, 1)] };
-        assert!(cache.handle_endpoints(now, unasked).unasked);
+        let unsolicited = Endpoints { handle: ServiceHandle(7), endpoints: vec![endpoint(1, 2, 1, 1)] };
+        assert!(cache.handle_endpoints(now, unsolicited).unsolicited);
         assert!(cache.get(ServiceHandle(7)).is_none());
         cache.set_used(BTreeSet::new());
         assert!(cache.get(ServiceHandle(1)).is_none());

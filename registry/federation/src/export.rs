@@ -6,12 +6,12 @@ mod frames;
 pub use cursor::{ExportCursor, SNAPSHOT_INTERVAL};
 
 use crate::digest;
-use crate::fault::{OfferFault, check_shape};
+use crate::offer_validation::{OfferError, check_well_formed};
 use causeway_model::{Epoch, Revision, ServiceHandle, ServiceName};
 use causeway_wire::codec::to_vec;
 use causeway_wire::link::{Exports, ExportsDigest};
 use causeway_wire::view::ExportSummary;
-use frames::{Change, Numbering};
+use frames::{ExportDelta, ExportPosition};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 
@@ -19,7 +19,7 @@ use std::time::Instant;
 pub const MAX_LOG: usize = 4096;
 
 #[derive(Debug)]
-struct Held {
+struct ExportEntry {
     summary: ExportSummary,
     hash: u64,
     /// Encoded, in bytes.
@@ -28,13 +28,13 @@ struct Held {
 
 /// An export that the peer would refuse and that it is therefore not told of.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LeftOut {
+pub struct SkippedExport {
     /// The service.
     pub name: ServiceName,
     /// Its handle.
     pub handle: ServiceHandle,
     /// What is wrong with it.
-    pub fault: OfferFault,
+    pub fault: OfferError,
 }
 
 /// What a new set of exports came to.
@@ -43,7 +43,7 @@ pub struct ExportOutcome {
     /// How many exports are new, changed or removed: by so much the revision grew.
     pub changed: usize,
     /// What cannot be exported as it is.
-    pub left_out: Vec<LeftOut>,
+    pub skipped: Vec<SkippedExport>,
 }
 
 /// The exports meant for one peer cluster, as one gateway process tells them.
@@ -56,7 +56,7 @@ pub struct ExportOutcome {
 pub struct Exporter {
     epoch: Epoch,
     revision: u64,
-    exports: BTreeMap<ServiceHandle, Held>,
+    exports: BTreeMap<ServiceHandle, ExportEntry>,
     /// The other way round.
     names: BTreeMap<ServiceName, ServiceHandle>,
     digest: u64,
@@ -85,7 +85,7 @@ impl Exporter {
 
     /// What the peer is told of `handle`: nothing if it is not exported, and then the peer may not use it either.
     pub fn get(&self, handle: ServiceHandle) -> Option<&ExportSummary> {
-        self.exports.get(&handle).map(|held| &held.summary)
+        self.exports.get(&handle).map(|entry| &entry.summary)
     }
 
     /// How many services are exported.
@@ -100,27 +100,27 @@ impl Exporter {
 
     /// Whether every export has an endpoint.
     pub fn is_served(&self) -> bool {
-        self.exports.values().all(|held| held.summary.total > 0)
+        self.exports.values().all(|entry| entry.summary.total > 0)
     }
 
     /// Replaces all exports by `desired`. What the peer would refuse is left out and reported.
     ///
     /// The cost is a comparison for an export that did not change, and its encoding for one that did.
     pub fn set_exports(&mut self, desired: BTreeMap<ServiceHandle, ExportSummary>) -> ExportOutcome {
-        let (before, mut news, mut left_out) = (self.revision, Vec::new(), Vec::new());
+        let (before, mut upserts, mut skipped) = (self.revision, Vec::new(), Vec::new());
         let mut names: BTreeMap<ServiceName, ServiceHandle> = BTreeMap::new();
         for (handle, mut summary) in desired {
             summary.handle = handle;
             let name = summary.name.clone();
-            let judged = match names.get(&name) {
-                Some(&other) => Err(OfferFault::NameClash(other)),
-                None => judge(summary, self.exports.get(&handle)),
+            let validated = match names.get(&name) {
+                Some(&other) => Err(OfferError::NameClash(other)),
+                None => validate(summary, self.exports.get(&handle)),
             };
-            match judged {
-                Ok(Judged::Same) => {}
-                Ok(Judged::New(held)) => news.push((handle, held)),
+            match validated {
+                Ok(ExportValidation::Same) => {}
+                Ok(ExportValidation::New(entry)) => upserts.push((handle, entry)),
                 Err(fault) => {
-                    left_out.push(LeftOut { name, handle, fault });
+                    skipped.push(SkippedExport { name, handle, fault });
                     continue;
                 }
             }
@@ -129,8 +129,8 @@ impl Exporter {
         let kept: BTreeSet<ServiceHandle> = names.values().copied().collect();
         let gone: Vec<ServiceHandle> =
             self.exports.keys().filter(|handle| !kept.contains(handle)).copied().collect();
-        self.replace(gone, news);
-        ExportOutcome { changed: self.changed_since(before), left_out }
+        self.replace(gone, upserts);
+        ExportOutcome { changed: self.changed_since(before), skipped }
     }
 
     /// Replaces the exports of some services, each given once; `None` stands for one that is not exported. The others stay, and cost
@@ -139,25 +139,28 @@ impl Exporter {
         &mut self,
         desired: impl IntoIterator<Item = (ServiceName, Option<ExportSummary>)>,
     ) -> ExportOutcome {
-        let (before, mut gone, mut news, mut left_out) = (self.revision, Vec::new(), Vec::new(), Vec::new());
+        let (before, mut gone, mut upserts, mut skipped) =
+            (self.revision, Vec::new(), Vec::new(), Vec::new());
         for (name, summary) in desired {
             let old = self.names.get(&name).copied();
             let handle = summary.as_ref().map(|summary| summary.handle);
-            match summary.map(|summary| judge(summary, handle.and_then(|handle| self.exports.get(&handle)))) {
-                Some(Ok(Judged::Same)) => continue,
-                Some(Ok(Judged::New(held))) => {
+            match summary
+                .map(|summary| validate(summary, handle.and_then(|handle| self.exports.get(&handle))))
+            {
+                Some(Ok(ExportValidation::Same)) => continue,
+                Some(Ok(ExportValidation::New(entry))) => {
                     gone.extend(old.filter(|old| Some(*old) != handle));
-                    news.extend(handle.map(|handle| (handle, held)));
+                    upserts.extend(handle.map(|handle| (handle, entry)));
                 }
                 Some(Err(fault)) => {
                     gone.extend(old);
-                    left_out.extend(handle.map(|handle| LeftOut { name, handle, fault }));
+                    skipped.extend(handle.map(|handle| SkippedExport { name, handle, fault }));
                 }
                 None => gone.extend(old),
             }
         }
-        self.replace(gone, news);
-        ExportOutcome { changed: self.changed_since(before), left_out }
+        self.replace(gone, upserts);
+        ExportOutcome { changed: self.changed_since(before), skipped }
     }
 
     fn changed_since(&self, revision: u64) -> usize {
@@ -165,29 +168,29 @@ impl Exporter {
     }
 
     /// Removals get their revisions first, so that a name is free before its new handle takes it.
-    fn replace(&mut self, gone: Vec<ServiceHandle>, news: Vec<(ServiceHandle, Held)>) {
+    fn replace(&mut self, gone: Vec<ServiceHandle>, upserts: Vec<(ServiceHandle, ExportEntry)>) {
         for handle in gone {
-            self.take_out(handle);
-            self.note(handle);
+            self.remove_export(handle);
+            self.log_change(handle);
         }
-        for (handle, held) in news {
-            self.take_out(handle);
-            self.digest = self.digest.wrapping_add(digest::term(handle, held.hash));
-            self.names.insert(held.summary.name.clone(), handle);
-            self.exports.insert(handle, held);
-            self.note(handle);
-        }
-    }
-
-    fn take_out(&mut self, handle: ServiceHandle) {
-        let Some(held) = self.exports.remove(&handle) else { return };
-        self.digest = self.digest.wrapping_sub(digest::term(handle, held.hash));
-        if self.names.get(&held.summary.name) == Some(&handle) {
-            self.names.remove(&held.summary.name);
+        for (handle, entry) in upserts {
+            self.remove_export(handle);
+            self.digest = self.digest.wrapping_add(digest::term(handle, entry.hash));
+            self.names.insert(entry.summary.name.clone(), handle);
+            self.exports.insert(handle, entry);
+            self.log_change(handle);
         }
     }
 
-    fn note(&mut self, handle: ServiceHandle) {
+    fn remove_export(&mut self, handle: ServiceHandle) {
+        let Some(entry) = self.exports.remove(&handle) else { return };
+        self.digest = self.digest.wrapping_sub(digest::term(handle, entry.hash));
+        if self.names.get(&entry.summary.name) == Some(&handle) {
+            self.names.remove(&entry.summary.name);
+        }
+    }
+
+    fn log_change(&mut self, handle: ServiceHandle) {
         self.revision += 1;
         self.log.push_back(handle);
         if self.log.len() > MAX_LOG {
@@ -225,13 +228,13 @@ impl Exporter {
         }
     }
 
-    fn numbering(&self) -> Numbering {
-        Numbering { epoch: self.epoch, revision: self.revision }
+    fn numbering(&self) -> ExportPosition {
+        ExportPosition { epoch: self.epoch, revision: self.revision }
     }
 
     /// All exports, in parts.
     pub fn snapshot(&self) -> Vec<Exports> {
-        frames::snapshot(self.numbering(), self.exports.values().map(|held| (&held.summary, held.size)))
+        frames::snapshot(self.numbering(), self.exports.values().map(|entry| (&entry.summary, entry.size)))
     }
 
     /// The changes since `from`; `None` when the log does not reach back, or `from` lies in the future.
@@ -239,12 +242,12 @@ impl Exporter {
         let behind = usize::try_from(self.revision.checked_sub(from)?).ok()?;
         let start = self.log.len().checked_sub(behind)?;
         let mut seen = BTreeSet::new();
-        let mut changes: Vec<(u64, Change<'_>)> = Vec::new();
+        let mut changes: Vec<(u64, ExportDelta<'_>)> = Vec::new();
         for (handle, revision) in self.log.range(start..).rev().zip((1..=self.revision).rev()) {
             if seen.insert(*handle) {
                 let change = match self.exports.get(handle) {
-                    Some(held) => Change::Upsert(&held.summary, held.size),
-                    None => Change::Remove(*handle),
+                    Some(entry) => ExportDelta::Upsert(&entry.summary, entry.size),
+                    None => ExportDelta::Remove(*handle),
                 };
                 changes.push((revision, change));
             }
@@ -254,18 +257,18 @@ impl Exporter {
     }
 }
 
-enum Judged {
+enum ExportValidation {
     Same,
-    New(Held),
+    New(ExportEntry),
 }
 
-fn judge(summary: ExportSummary, old: Option<&Held>) -> Result<Judged, OfferFault> {
+fn validate(summary: ExportSummary, old: Option<&ExportEntry>) -> Result<ExportValidation, OfferError> {
     if old.is_some_and(|old| old.summary == summary) {
-        return Ok(Judged::Same);
+        return Ok(ExportValidation::Same);
     }
-    check_shape(&summary)?;
-    let size = to_vec(&summary).map_err(|_| OfferFault::TooLarge)?.len();
-    Ok(Judged::New(Held { hash: digest::hash(&summary), size, summary }))
+    check_well_formed(&summary)?;
+    let size = to_vec(&summary).map_err(|_| OfferError::TooLarge)?.len();
+    Ok(ExportValidation::New(ExportEntry { hash: digest::hash(&summary), size, summary }))
 }
 
 #[cfg(test)]

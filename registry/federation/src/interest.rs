@@ -7,26 +7,26 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InterestOutcome {
     /// How many entries were left out because the list, or all lists together, were too long.
-    pub left_out: usize,
+    pub skipped: usize,
 }
 
 /// The interests of many sidecars in things of other clusters. The bounds on a single list and on all together keep its
 /// size finite whatever the sidecars say.
 #[derive(Debug)]
-pub(crate) struct Interest<K> {
-    per_watcher: usize,
-    in_all: usize,
+pub(crate) struct InterestIndex<K> {
+    max_per_watcher: usize,
+    max_total: usize,
     count: usize,
     watchers: BTreeMap<WorkloadId, BTreeSet<(ClusterId, K)>>,
     wanted: BTreeMap<ClusterId, BTreeMap<K, BTreeSet<WorkloadId>>>,
     changed: BTreeSet<ClusterId>,
 }
 
-impl<K: Ord + Copy> Interest<K> {
-    pub(crate) fn new(per_watcher: usize, in_all: usize) -> Self {
+impl<K: Ord + Copy> InterestIndex<K> {
+    pub(crate) fn new(max_per_watcher: usize, max_total: usize) -> Self {
         Self {
-            per_watcher,
-            in_all,
+            max_per_watcher,
+            max_total,
             count: 0,
             watchers: BTreeMap::new(),
             wanted: BTreeMap::new(),
@@ -41,13 +41,13 @@ impl<K: Ord + Copy> Interest<K> {
         list: impl IntoIterator<Item = (ClusterId, K)>,
     ) -> InterestOutcome {
         let old = self.watchers.remove(&watcher).unwrap_or_default();
-        let room = self.per_watcher.min(self.in_all.saturating_sub(self.count - old.len()));
-        let (mut new, mut left_out) = (BTreeSet::new(), 0);
+        let room = self.max_per_watcher.min(self.max_total.saturating_sub(self.count - old.len()));
+        let (mut new, mut skipped) = (BTreeSet::new(), 0);
         for entry in list {
             if new.len() < room || new.contains(&entry) {
                 new.insert(entry);
             } else {
-                left_out += 1;
+                skipped += 1;
             }
         }
         self.count = self.count - old.len() + new.len();
@@ -56,7 +56,7 @@ impl<K: Ord + Copy> Interest<K> {
         if !new.is_empty() {
             self.watchers.insert(watcher, new);
         }
-        InterestOutcome { left_out }
+        InterestOutcome { skipped }
     }
 
     /// What watchers want of `cluster`, in order.
@@ -128,7 +128,7 @@ mod tests {
         fn it_is_the_union_of_the_lists_and_says_when_it_changes(
             steps in prop::collection::vec((0u64..5, prop::collection::vec((1u32..4, 0u8..6), 0..6), any::<bool>()), 0..40)
         ) {
-            let mut interest = Interest::new(4, 12);
+            let mut interest = InterestIndex::new(4, 12);
             let mut lists: BTreeMap<u64, BTreeSet<(u32, u8)>> = BTreeMap::new();
             for (watcher, list, forget) in steps {
                 let before = lists.clone();
@@ -137,7 +137,7 @@ mod tests {
                     let had: Vec<_> = lists.iter_mut().filter_map(|(w, l)| l.remove(&(cluster, key)).then_some(WorkloadId(*w))).collect();
                     prop_assert_eq!(told, had);
                 } else {
-                    let left = interest.set(WorkloadId(watcher), list.iter().map(|(c, k)| (ClusterId::new(*c).unwrap(), *k))).left_out;
+                    let left = interest.set(WorkloadId(watcher), list.iter().map(|(c, k)| (ClusterId::new(*c).unwrap(), *k))).skipped;
                     let others: usize = lists.iter().filter(|(w, _)| **w != watcher).map(|(_, l)| l.len()).sum();
                     let mut kept = BTreeSet::new();
                     for entry in &list {

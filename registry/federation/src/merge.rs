@@ -17,7 +17,7 @@ pub struct PeerOffer {
 
 /// Why an offer is not part of a service.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Why {
+pub enum ConflictReason {
     /// The service exists here and the link does not merge its namespace.
     #[error(
         "the service exists here and the link does not merge its namespace: allow it on the link, or rename one of the two"
@@ -42,7 +42,7 @@ pub enum Why {
     SameCluster,
 }
 
-impl Why {
+impl ConflictReason {
     /// The stable word for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
@@ -55,7 +55,7 @@ impl Why {
 
 /// An offer that was left out.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Conflict {
+pub struct OfferConflict {
     /// The service.
     pub service: ServiceName,
     /// The cluster whose offer is left out.
@@ -63,16 +63,16 @@ pub struct Conflict {
     /// The cluster whose offer or definition it lost to.
     pub against: ClusterId,
     /// Why its offer does not count.
-    pub why: Why,
+    pub reason: ConflictReason,
 }
 
 /// A service as all clusters offer it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Merged {
+pub struct MergedOffers {
     /// What sidecars are told. Offers may have different ports; what a port speaks is the same in all.
     pub view: ServiceView,
     /// Offers that were left out.
-    pub conflicts: Vec<Conflict>,
+    pub conflicts: Vec<OfferConflict>,
 }
 
 /// Merges the offers of `name`: the `local` one of the `own` cluster, if there is one, and those of linked clusters.
@@ -95,7 +95,7 @@ pub fn merge_offers(
     local: Option<Offer>,
     peers: impl IntoIterator<Item = PeerOffer>,
     here: &Locality,
-) -> Merged {
+) -> MergedOffers {
     let mut peers: Vec<PeerOffer> = peers.into_iter().collect();
     peers.sort_by_key(|peer| (peer.linked_at, peer.offer.cluster.id));
     let is_defined = local.as_ref().is_some_and(|offer| !offer.ports.is_empty());
@@ -107,26 +107,26 @@ pub fn merge_offers(
     let (mut kept, mut conflicts) = (Vec::new(), Vec::new());
     for peer in peers {
         let cluster = peer.offer.cluster.id;
-        let judged = if !seen.insert(cluster) {
-            Err(Why::SameCluster)
+        let checked = if !seen.insert(cluster) {
+            Err(ConflictReason::SameCluster)
         } else if is_defined && !peer.may_merge {
-            Err(Why::NotMerged)
+            Err(ConflictReason::NotMerged)
         } else {
             check_ports(&definition, &peer.offer.ports)
         };
-        match judged {
+        match checked {
             Ok(()) => {
                 define(&mut definition, cluster, Some(&peer.offer.ports));
                 kept.push(peer.offer);
             }
-            Err(why) => {
+            Err(reason) => {
                 // that of the same cluster, of this one, or of the one that defines the ports
-                let against = match why {
-                    Why::SameCluster => cluster,
-                    Why::NotMerged => own.id,
-                    Why::OtherProtocol { defined_by, .. } => defined_by,
+                let against = match reason {
+                    ConflictReason::SameCluster => cluster,
+                    ConflictReason::NotMerged => own.id,
+                    ConflictReason::OtherProtocol { defined_by, .. } => defined_by,
                 };
-                conflicts.push(Conflict { service: name.clone(), cluster, against, why });
+                conflicts.push(OfferConflict { service: name.clone(), cluster, against, reason });
             }
         }
     }
@@ -140,7 +140,7 @@ pub fn merge_offers(
         _ => offer,
     });
     let offers = local.into_iter().chain(kept).collect();
-    Merged { view: ServiceView { name: name.clone(), offers }, conflicts }
+    MergedOffers { view: ServiceView { name: name.clone(), offers }, conflicts }
 }
 
 /// Adds the `ports` that nobody has defined yet.
@@ -150,9 +150,12 @@ fn define(definition: &mut BTreeMap<PortKey, (Protocol, ClusterId)>, by: Cluster
     }
 }
 
-fn check_ports(definition: &BTreeMap<PortKey, (Protocol, ClusterId)>, offered: &PortSet) -> Result<(), Why> {
+fn check_ports(
+    definition: &BTreeMap<PortKey, (Protocol, ClusterId)>,
+    offered: &PortSet,
+) -> Result<(), ConflictReason> {
     offered.iter().try_for_each(|port| match definition.get(&port.key()) {
-        Some((expected, defined_by)) if *expected != port.protocol => Err(Why::OtherProtocol {
+        Some((expected, defined_by)) if *expected != port.protocol => Err(ConflictReason::OtherProtocol {
             port: port.port,
             expected: *expected,
             found: port.protocol,

@@ -1,6 +1,6 @@
 //! What the local sidecars want a peer to tell: which instances are gone, and the endpoints of which services.
 
-use crate::interest::{Interest, InterestOutcome};
+use crate::interest::{InterestIndex, InterestOutcome};
 use causeway_model::{ClusterId, ServiceHandle, WorkloadId};
 use causeway_wire::link::{UseServices, WatchPeerInstances};
 use std::collections::BTreeSet;
@@ -8,27 +8,27 @@ use std::collections::BTreeSet;
 /// The most instances that one sidecar watches: it is connected to all of them.
 const INSTANCES_PER_SIDECAR: usize = 4096;
 /// The most watches of all sidecars of a gateway.
-const WATCHES: usize = 1 << 20;
+const MAX_WATCHES: usize = 1 << 20;
 /// The most instances that one frame names.
 const INSTANCES_PER_PEER: usize = 65_536;
 /// The most services that one sidecar uses in other clusters.
 const SERVICES_PER_SIDECAR: usize = 4096;
 /// The most uses of all sidecars of a gateway.
-const USES: usize = 1 << 18;
+const MAX_USES: usize = 1 << 18;
 /// The most services that one frame names.
 const SERVICES_PER_PEER: usize = 4096;
 
 /// The instances of linked clusters that local sidecars are connected to.
 #[derive(Debug)]
-pub struct InstanceWatch(Interest<WorkloadId>);
+pub struct PeerInstanceWatch(InterestIndex<WorkloadId>);
 
-impl Default for InstanceWatch {
+impl Default for PeerInstanceWatch {
     fn default() -> Self {
-        Self(Interest::new(INSTANCES_PER_SIDECAR, WATCHES))
+        Self(InterestIndex::new(INSTANCES_PER_SIDECAR, MAX_WATCHES))
     }
 }
 
-impl InstanceWatch {
+impl PeerInstanceWatch {
     /// `watcher` is connected to these instances and no others.
     pub fn set(
         &mut self,
@@ -55,22 +55,22 @@ impl InstanceWatch {
 
     /// `cluster` says that `instance` of it is gone: returns who is to hear of it. It is not watched any longer, because an
     /// instance that is gone never comes back. Only `cluster` itself may say so.
-    pub fn gone(&mut self, cluster: ClusterId, instance: WorkloadId) -> Vec<WorkloadId> {
+    pub fn handle_gone(&mut self, cluster: ClusterId, instance: WorkloadId) -> Vec<WorkloadId> {
         self.0.forget(cluster, instance)
     }
 }
 
 /// The services of linked clusters that local sidecars use.
 #[derive(Debug)]
-pub struct UseSet(Interest<ServiceHandle>);
+pub struct UsedServices(InterestIndex<ServiceHandle>);
 
-impl Default for UseSet {
+impl Default for UsedServices {
     fn default() -> Self {
-        Self(Interest::new(SERVICES_PER_SIDECAR, USES))
+        Self(InterestIndex::new(SERVICES_PER_SIDECAR, MAX_USES))
     }
 }
 
-impl UseSet {
+impl UsedServices {
     /// `subscriber` uses these services and no others.
     pub fn set(
         &mut self,
@@ -111,15 +111,15 @@ mod tests {
 
     #[test]
     fn watchers_share_an_instance_and_all_hear_that_it_is_gone() {
-        let mut watch = InstanceWatch::default();
+        let mut watch = PeerInstanceWatch::default();
         let (a, b, instance) = (WorkloadId(1), WorkloadId(2), WorkloadId(70));
         watch.set(a, [(id(2), instance), (id(3), instance)]);
         assert_eq!(watch.take_changed(), [id(2), id(3)].into());
         watch.set(b, [(id(2), instance)]);
         assert!(watch.take_changed().is_empty(), "nothing new for the peer");
-        assert!(watch.gone(id(4), instance).is_empty(), "another cluster has no say");
-        assert_eq!(watch.gone(id(2), instance), [a, b]);
-        assert!(watch.gone(id(2), instance).is_empty());
+        assert!(watch.handle_gone(id(4), instance).is_empty(), "another cluster has no say");
+        assert_eq!(watch.handle_gone(id(2), instance), [a, b]);
+        assert!(watch.handle_gone(id(2), instance).is_empty());
         assert_eq!(watch.wanted(id(3)).instances, [instance]);
         watch.remove(a);
         assert!(watch.wanted(id(3)).instances.is_empty());
@@ -128,13 +128,13 @@ mod tests {
 
     #[test]
     fn a_frame_and_a_sidecars_list_are_bounded() {
-        let mut watch = InstanceWatch::default();
+        let mut watch = PeerInstanceWatch::default();
         for watcher in 0..20 {
             let list = (0..5000).map(|i| (id(2), WorkloadId(watcher * 10_000 + i)));
-            assert_eq!(watch.set(WorkloadId(watcher), list).left_out, 5000 - INSTANCES_PER_SIDECAR);
+            assert_eq!(watch.set(WorkloadId(watcher), list).skipped, 5000 - INSTANCES_PER_SIDECAR);
         }
         assert_eq!(watch.wanted(id(2)).instances.len(), INSTANCES_PER_PEER);
-        let mut uses = UseSet::default();
+        let mut uses = UsedServices::default();
         for subscriber in 0..2 {
             uses.set(
                 WorkloadId(subscriber),

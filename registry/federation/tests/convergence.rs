@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use causeway_federation::{DIGEST_INTERVAL, DigestVerdict, ExportCursor, Exporter, ImportRules, PeerImports};
+use causeway_federation::{DIGEST_INTERVAL, DigestAction, ExportCursor, Exporter, ImportRules, PeerImports};
 use causeway_model::{ClusterFacts, ClusterId, Epoch, Locality, NodeId, Revision, ServiceHandle};
 use causeway_wire::link::{Exports, ExportsDigest};
 use causeway_wire::view::ExportSummary;
@@ -59,7 +59,7 @@ struct World {
     connections: Vec<Connection>,
     imports: PeerImports,
     told: BTreeMap<String, u32>,
-    verdicts: BTreeMap<NodeId, DigestVerdict>,
+    verdicts: BTreeMap<NodeId, DigestAction>,
     sent: u64,
     seen: Seen,
 }
@@ -231,20 +231,20 @@ impl World {
                         Err(error) => {
                             assert!(!error.is_violation(), "{error}");
                             self.seen.gaps += 1;
-                            error.ask()
+                            error.needs_snapshot()
                         }
                     },
                     Frame::Digest(digest) => {
                         let told = self.imports.handle_digest(now, node, &digest, true);
                         self.learn(told.change.changed);
-                        self.verdicts.insert(node, told.verdict);
-                        let in_step = told.verdict == DigestVerdict::InStep;
+                        self.verdicts.insert(node, told.action);
+                        let in_step = told.action == DigestAction::InSync;
                         let first =
                             in_step && !std::mem::replace(&mut self.connections[index].have_said, true);
                         if first || told.adopted {
                             self.send(index, Frame::Have((digest.epoch, digest.revision)));
                         }
-                        told.verdict == DigestVerdict::Ask
+                        told.action == DigestAction::RequestSnapshot
                     }
                     Frame::Have(at) => {
                         self.connections[index].cursor.handle_have(at);
@@ -266,7 +266,7 @@ impl World {
     fn step(&mut self) {
         self.now += STEP;
         for exporter in self.exporters.values_mut().filter(|exporter| self.dirty || exporter.is_empty()) {
-            assert!(exporter.set_exports(self.desired.clone()).left_out.is_empty());
+            assert!(exporter.set_exports(self.desired.clone()).skipped.is_empty());
         }
         self.dirty = false;
         self.speak();
@@ -282,8 +282,8 @@ impl World {
         let held: BTreeMap<_, _> =
             self.imports.imports().map(|import| (import.handle(), import.summary())).collect();
         let want = self.desired.values().map(|s| (s.name.to_string(), s.healthy)).collect();
-        let in_step = self.verdicts.values().all(|verdict| *verdict == DigestVerdict::InStep);
-        in_step && held == self.desired && self.told == want && self.imports.voices().eq(NODES)
+        let in_step = self.verdicts.values().all(|verdict| *verdict == DigestAction::InSync);
+        in_step && held == self.desired && self.told == want && self.imports.active_nodes().eq(NODES)
     }
 }
 

@@ -17,8 +17,8 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use causeway_federation::{
-    DIGEST_INTERVAL, DigestVerdict, ImportChange, ImportError, ImportRules, MAX_PEER_NODES, PeerImports,
-    PeerOffer, StalePolicy, merge_offers,
+    DIGEST_INTERVAL, DigestAction, ImportChange, ImportError, ImportRules, MAX_PEER_NODES, PeerImports,
+    PeerOffer, StaleImportPolicy, merge_offers,
 };
 use causeway_model::{ClusterFacts, ClusterId, Epoch, Locality, NodeId, Revision, ServiceHandle};
 use causeway_wire::link::{Exports, ExportsDigest, SnapshotPart};
@@ -110,9 +110,9 @@ impl Peer {
         })
     }
 
-    fn digest(&mut self, epoch: u64, revision: u64, digest: u64) -> DigestVerdict {
+    fn digest(&mut self, epoch: u64, revision: u64, digest: u64) -> DigestAction {
         let digest = ExportsDigest { epoch: Epoch(epoch), revision: Revision(revision), count: 1, digest };
-        self.imports.handle_digest(self.now, NODE, &digest, true).verdict
+        self.imports.handle_digest(self.now, NODE, &digest, true).action
     }
 
     fn names(&self) -> Vec<String> {
@@ -182,12 +182,12 @@ fn a_cap_that_shrinks_drops_at_once_and_one_that_grows_fetches() {
     let now = peer.now;
     let change = peer.imports.set_rules(now, ImportRules { max_imports: 10, ..rules() });
     assert_eq!((peer.imports.len(), change.changed.len(), change.over_cap), (10, 90, 90));
-    assert_eq!(peer.digest(1, 10, 7), DigestVerdict::InStep, "nothing to gain");
+    assert_eq!(peer.digest(1, 10, 7), DigestAction::InSync, "nothing to gain");
     let stranger = facts("evil", 9, "iad", "a");
     let change = peer.imports.set_rules(now, ImportRules { max_imports: 50, peer: stranger, ..rules() });
     assert!(change.is_empty());
     assert_eq!(peer.imports.peer().name.as_str(), "phx", "a link stays one with its peer");
-    assert_eq!(peer.digest(1, 10, 7), DigestVerdict::Ask);
+    assert_eq!(peer.digest(1, 10, 7), DigestAction::RequestSnapshot);
     assert_eq!(peer.part(1, 10, 0, true, many(0..100)).unwrap().changed.len(), 40);
     assert_eq!(peer.imports.len(), 50);
 }
@@ -219,7 +219,7 @@ fn deltas_that_do_not_connect_change_nothing_and_ask_seldom() {
         peer.now += Duration::from_millis(10);
         let error = peer.delta(1000 + round * 10, 1001 + round * 10, many(5..9), &[1]).unwrap_err();
         assert_eq!(error.reason(), "export-gap");
-        asked += u32::from(error.ask());
+        asked += u32::from(error.needs_snapshot());
     }
     assert_eq!(peer.names(), ["a"]);
     assert!(asked <= 5, "{asked} requests in 10 s");
@@ -254,7 +254,7 @@ fn a_snapshot_without_end_is_a_violation() {
 fn epochs_that_go_back_are_late_at_first_and_never_mixed() {
     let (mut peer, _) = Peer::with(rules(), many(0..5));
     assert!(peer.part(0, 99, 0, true, many(5..9)).unwrap().is_empty());
-    assert_eq!(peer.digest(0, 99, 1), DigestVerdict::Wait);
+    assert_eq!(peer.digest(0, 99, 1), DigestAction::Wait);
     assert_eq!(peer.imports.len(), 5);
     peer.now += Duration::from_secs(5);
     assert_eq!(peer.part(0, 99, 0, true, many(5..9)).unwrap().changed.len(), 9);
@@ -279,10 +279,10 @@ fn the_end_of_the_numbers_is_no_end() {
     };
     assert!(peer.say(last(u64::MAX, u64::MAX)).unwrap().is_empty(), "it leads nowhere");
     assert!(peer.say(last(u64::MAX, 0)).unwrap_err().is_violation());
-    assert_eq!(peer.digest(u64::MAX, u64::MAX, 1), DigestVerdict::Ask);
+    assert_eq!(peer.digest(u64::MAX, u64::MAX, 1), DigestAction::RequestSnapshot);
     // the peer is not shut out for ever: a new numbering is believed once this one is not confirmed any longer
     peer.now += Duration::from_secs(5);
-    assert_eq!(peer.digest(7, 7, 1), DigestVerdict::Ask);
+    assert_eq!(peer.digest(7, 7, 1), DigestAction::RequestSnapshot);
     peer.part(7, 7, 0, true, many(0..2)).unwrap();
     assert_eq!(peer.imports.len(), 2);
 }
@@ -295,7 +295,7 @@ fn digests_that_never_match_cause_no_storm() {
         peer.now += DIGEST_INTERVAL / 10;
         // a hundred a second, each another one, and each request is answered
         for wrong in 0..10 {
-            if peer.digest(1, 10, 1 + second * 10 + wrong) == DigestVerdict::Ask {
+            if peer.digest(1, 10, 1 + second * 10 + wrong) == DigestAction::RequestSnapshot {
                 asked += 1;
                 assert!(peer.part(1, 10, 0, true, many(0..5)).unwrap().is_empty());
             }
@@ -306,7 +306,7 @@ fn digests_that_never_match_cause_no_storm() {
     let mut asked = 0;
     for round in 0..3600 {
         peer.now += DIGEST_INTERVAL / 10;
-        asked += u32::from(peer.digest(1, 100 + round, 1) == DigestVerdict::Ask);
+        asked += u32::from(peer.digest(1, 100 + round, 1) == DigestAction::RequestSnapshot);
     }
     assert!(asked <= 180, "{asked}: one in two seconds at most");
 }
@@ -317,7 +317,7 @@ fn merge(local: bool, peers: Vec<PeerOffer>) -> (Vec<String>, Vec<(String, &'sta
     let local = local.then(|| Offer { cluster: own.clone(), handle: None, ..told(&own, 1, "80/http") });
     let merged = merge_offers(&"pay.shop".parse().unwrap(), &own, local, peers, &own.locality);
     let order = merged.view.offers.iter().map(|offer| offer.cluster.name.to_string()).collect();
-    let conflicts = merged.conflicts.iter().map(|c| (c.cluster.to_string(), c.why.reason())).collect();
+    let conflicts = merged.conflicts.iter().map(|c| (c.cluster.to_string(), c.reason.reason())).collect();
     (order, conflicts)
 }
 
@@ -411,8 +411,11 @@ fn flapping_offers_cost_what_is_sent() {
 
 #[test]
 fn a_flapping_connection_reorders_nothing_again_and_again() {
-    for stale in [StalePolicy::ServeLast, StalePolicy::Fence, StalePolicy::EjectAfter(Duration::from_secs(4))]
-    {
+    for stale in [
+        StaleImportPolicy::ServeLast,
+        StaleImportPolicy::Fence,
+        StaleImportPolicy::EjectAfter(Duration::from_secs(4)),
+    ] {
         let (mut peer, _) = Peer::with(ImportRules { stale, ..rules() }, many(0..100));
         let (mut events, mut changed) = (0, 0);
         // a hundred times a second: the connection closes and comes back, and is confirmed
@@ -420,7 +423,7 @@ fn a_flapping_connection_reorders_nothing_again_and_again() {
             peer.now += Duration::from_millis(10);
             let closed = peer.imports.handle_closed(peer.now, NODE);
             peer.imports.handle_open(peer.now, NODE).unwrap();
-            let heard = peer.imports.handle_heard(peer.now);
+            let heard = peer.imports.handle_activity(peer.now);
             for change in [closed, heard] {
                 events += u32::from(change.staleness.is_some());
                 changed += change.changed.len();

@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, unsafe_code, reason = "a test; it counts allocations")]
 
-use causeway_federation::{DigestVerdict, Exporter, ImportRules, PeerImports};
+use causeway_federation::{DigestAction, Exporter, ImportRules, PeerImports};
 use causeway_model::{ClusterFacts, ClusterId, Epoch, Locality, NodeId, ServiceHandle};
 use causeway_wire::codec::{FrameDecoder, Message};
 use causeway_wire::link::LinkMessage;
@@ -75,7 +75,7 @@ fn summary(cluster: u32, number: u64) -> ExportSummary {
 fn told(cluster: u32, services: u64) -> Vec<u8> {
     let mut exporter = Exporter::new(Epoch(1));
     let all: BTreeMap<_, _> = (0..services).map(|n| summary(cluster, n)).map(|s| (s.handle, s)).collect();
-    assert!(exporter.set_exports(all).left_out.is_empty());
+    assert!(exporter.set_exports(all).skipped.is_empty());
     let frames = exporter.snapshot().into_iter().map(LinkMessage::from);
     let digest = LinkMessage::from(exporter.digest());
     frames.chain([digest]).flat_map(|message| message.to_frame().unwrap()).collect()
@@ -104,7 +104,7 @@ fn take(imports: &mut PeerImports, now: Instant, node: NodeId, message: LinkMess
         }
         LinkMessage::Digest(digest) => {
             let told = imports.handle_digest(now, node, &digest, true);
-            assert_eq!(told.verdict, DigestVerdict::InStep);
+            assert_eq!(told.action, DigestAction::InSync);
         }
         other => unreachable!("{other:?}"),
     }

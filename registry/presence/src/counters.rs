@@ -2,7 +2,7 @@
 
 /// Counts since the start of this gateway. All only grow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counters {
+pub struct PresenceCounters {
     /// Messages that were not believed: malformed, oversized or from a node that is no sibling.
     pub rejected_messages: u64,
     /// Messages of an older incarnation of a sibling.

@@ -12,31 +12,31 @@ use std::time::{Duration, Instant};
 const SLOT: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
-pub(crate) struct Leases {
+pub(crate) struct LeaseTable {
     lease: Duration,
     start: Instant,
     /// Nobody counts as silent from before this time.
     floor: Instant,
     /// Only looked up by key, never iterated, so its order decides nothing.
-    leases: HashMap<WorkloadId, Lease>,
-    agenda: BTreeSet<(u64, WorkloadId)>,
+    leases: HashMap<WorkloadId, WorkloadLease>,
+    schedule: BTreeSet<(u64, WorkloadId)>,
 }
 
 #[derive(Debug)]
-struct Lease {
-    seen: Instant,
+struct WorkloadLease {
+    last_seen: Instant,
     slot: u64,
 }
 
-impl Leases {
+impl LeaseTable {
     pub(crate) fn new(lease: Duration, now: Instant) -> Self {
-        Self { lease, start: now, floor: now, leases: HashMap::new(), agenda: BTreeSet::new() }
+        Self { lease, start: now, floor: now, leases: HashMap::new(), schedule: BTreeSet::new() }
     }
 
     /// The workload was heard of; returns whether it has a lease.
     pub(crate) fn renew(&mut self, now: Instant, workload: WorkloadId) -> bool {
         let Some(lease) = self.leases.get_mut(&workload) else { return false };
-        lease.seen = lease.seen.max(now);
+        lease.last_seen = lease.last_seen.max(now);
         true
     }
 
@@ -44,14 +44,14 @@ impl Leases {
     pub(crate) fn grant(&mut self, now: Instant, workload: WorkloadId) {
         if !self.renew(now, workload) {
             let slot = self.slot(now + self.lease);
-            self.leases.insert(workload, Lease { seen: now, slot });
-            self.agenda.insert((slot, workload));
+            self.leases.insert(workload, WorkloadLease { last_seen: now, slot });
+            self.schedule.insert((slot, workload));
         }
     }
 
     pub(crate) fn end(&mut self, workload: WorkloadId) {
         if let Some(lease) = self.leases.remove(&workload) {
-            self.agenda.remove(&(lease.slot, workload));
+            self.schedule.remove(&(lease.slot, workload));
         }
     }
 
@@ -62,27 +62,27 @@ impl Leases {
 
     /// One workload whose lease has run out; it is forgotten.
     pub(crate) fn expire(&mut self, now: Instant) -> Option<WorkloadId> {
-        while let Some(&(slot, workload)) = self.agenda.first() {
+        while let Some(&(slot, workload)) = self.schedule.first() {
             if self.time(slot) > now {
                 return None;
             }
-            self.agenda.pop_first();
+            self.schedule.pop_first();
             let Some(lease) = self.leases.get_mut(&workload) else { continue };
-            let deadline = lease.seen.max(self.floor) + self.lease;
+            let deadline = lease.last_seen.max(self.floor) + self.lease;
             if deadline <= now {
                 self.leases.remove(&workload);
                 return Some(workload);
             }
             let slot = slot_of(self.start, deadline);
             lease.slot = slot;
-            self.agenda.insert((slot, workload));
+            self.schedule.insert((slot, workload));
         }
         None
     }
 
     /// When a lease may run out next.
-    pub(crate) fn next(&self) -> Option<Instant> {
-        self.agenda.first().map(|&(slot, _)| self.time(slot))
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        self.schedule.first().map(|&(slot, _)| self.time(slot))
     }
 
     fn slot(&self, time: Instant) -> u64 {
@@ -107,39 +107,39 @@ mod tests {
 
     const LEASE: Duration = Duration::from_millis(1500);
 
-    fn drain(leases: &mut Leases, now: Instant) -> Vec<WorkloadId> {
+    fn drain(leases: &mut LeaseTable, now: Instant) -> Vec<WorkloadId> {
         std::iter::from_fn(|| leases.expire(now)).collect()
     }
 
     #[test]
     fn a_lease_runs_out_between_its_time_and_one_slot_later() {
         let start = Instant::now();
-        let mut leases = Leases::new(LEASE, start);
+        let mut leases = LeaseTable::new(LEASE, start);
         let granted = start + Duration::from_millis(13);
         leases.grant(granted, WorkloadId(1));
         assert!(drain(&mut leases, granted + LEASE - Duration::from_millis(1)).is_empty());
-        let due = leases.next().unwrap();
+        let due = leases.next_deadline().unwrap();
         assert!(due >= granted + LEASE && due <= granted + LEASE + SLOT);
         assert_eq!(drain(&mut leases, due), [WorkloadId(1)]);
-        assert_eq!(leases.next(), None);
+        assert_eq!(leases.next_deadline(), None);
         assert!(!leases.renew(due, WorkloadId(1)));
     }
 
     #[test]
     fn attaching_and_leaving_again_and_again_leaves_nothing_behind() {
         let start = Instant::now();
-        let mut leases = Leases::new(LEASE, start);
+        let mut leases = LeaseTable::new(LEASE, start);
         for i in 0..1000u64 {
             leases.grant(start + Duration::from_millis(i), WorkloadId(1));
             leases.end(WorkloadId(1));
         }
-        assert!(leases.agenda.is_empty() && leases.leases.is_empty());
+        assert!(leases.schedule.is_empty() && leases.leases.is_empty());
     }
 
     #[test]
     fn each_lease_is_looked_at_about_once_per_lease_time() {
         let start = Instant::now();
-        let mut leases = Leases::new(LEASE, start);
+        let mut leases = LeaseTable::new(LEASE, start);
         let count = 50_000u64;
         (0..count).for_each(|w| leases.grant(start, WorkloadId(w)));
         let mut looked_at = 0;
@@ -148,7 +148,7 @@ mod tests {
             if step % 50 == 0 {
                 (0..count).for_each(|w| assert!(leases.renew(now, WorkloadId(w))));
             }
-            let due = leases.agenda.iter().take_while(|(slot, _)| leases.time(*slot) <= now).count();
+            let due = leases.schedule.iter().take_while(|(slot, _)| leases.time(*slot) <= now).count();
             looked_at += due;
             assert_eq!(leases.expire(now), None);
         }
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn extending_gives_everyone_a_full_lease() {
         let start = Instant::now();
-        let mut leases = Leases::new(LEASE, start);
+        let mut leases = LeaseTable::new(LEASE, start);
         leases.grant(start, WorkloadId(1));
         let late = start + 4 * LEASE;
         leases.extend_all(late);

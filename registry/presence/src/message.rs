@@ -1,6 +1,6 @@
 //! What gateways of one cluster tell each other about their tables.
 
-use crate::{Row, TableDigest};
+use crate::{TableDigest, WorkloadRow};
 use causeway_model::{NodeId, WorkloadId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -22,7 +22,7 @@ impl fmt::Display for Incarnation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RowChange {
     /// The row is new or changed; its `seq` is the version of the change.
-    Up(Arc<Row>),
+    Up(Arc<WorkloadRow>),
     /// The sender no longer vouches for the workload.
     Gone {
         /// The workload.
@@ -49,11 +49,11 @@ impl RowChange {
     }
 }
 
-/// A message between sibling gateways. Each speaks of the *sender's* table only, except `SnapshotRequest`, which is about
-/// the receiver's. The transport says who the sender is. At most [`Message::MAX_ROWS`] rows and about
-/// [`Message::MAX_BYTES`] in one.
+/// A message between sibling gateways. Each speaks of the *sender's* table only, except
+/// `SnapshotRequest`, which is about the receiver's. The transport says who the sender is. At most
+/// [`PresenceMessage::MAX_ROWS`] rows and about [`PresenceMessage::MAX_BYTES`] in one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Message {
+pub enum PresenceMessage {
     /// The first message on a new connection: which process this is and what its table looks like.
     Hello {
         /// The sender's process.
@@ -104,7 +104,7 @@ pub enum Message {
         /// Whether this is the last part. Rows that were in no part are gone.
         last: bool,
         /// Rows, each with its `seq` at most `version`.
-        rows: Vec<Arc<Row>>,
+        rows: Vec<Arc<WorkloadRow>>,
     },
     /// The sender is alive.
     Heartbeat {
@@ -117,7 +117,7 @@ pub enum Message {
 
 /// Why a message was not believed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum MessageError {
+pub enum PresenceMessageError {
     /// The sender is not known as a sibling.
     #[error(
         "message about liveness from node {node}, which is not a gateway of this cluster or was removed from it"
@@ -146,7 +146,7 @@ pub enum MessageError {
     },
 }
 
-impl MessageError {
+impl PresenceMessageError {
     /// A stable word for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
@@ -157,7 +157,7 @@ impl MessageError {
     }
 }
 
-impl Message {
+impl PresenceMessage {
     /// The most rows in a message.
     pub const MAX_ROWS: usize = 256;
     /// Rows are added to a message only up to this many bytes: a quarter of what a control frame may hold.
@@ -168,7 +168,7 @@ impl Message {
     ///
     /// # Errors
     /// The first bound that it breaks.
-    pub fn check(&self) -> Result<(), MessageError> {
+    pub fn check(&self) -> Result<(), PresenceMessageError> {
         match self {
             Self::Deltas { from, to, changes, .. } => check_deltas(*from, *to, changes),
             Self::Snapshot { version, last, rows, .. } => check_snapshot(*version, *last, rows),
@@ -180,34 +180,34 @@ impl Message {
     }
 }
 
-fn check_deltas(from: u64, to: u64, changes: &[RowChange]) -> Result<(), MessageError> {
-    if changes.len() > Message::MAX_ROWS {
-        return Err(MessageError::TooManyRows { count: changes.len() });
+fn check_deltas(from: u64, to: u64, changes: &[RowChange]) -> Result<(), PresenceMessageError> {
+    if changes.len() > PresenceMessage::MAX_ROWS {
+        return Err(PresenceMessageError::TooManyRows { count: changes.len() });
     }
     let mut previous = from;
     for change in changes {
         if change.seq() <= previous {
-            return Err(MessageError::BadVersions { from, to });
+            return Err(PresenceMessageError::BadVersions { from, to });
         }
         previous = change.seq();
     }
     if changes.is_empty() || previous != to {
-        return Err(MessageError::BadVersions { from, to });
+        return Err(PresenceMessageError::BadVersions { from, to });
     }
     Ok(())
 }
 
-fn check_snapshot(version: u64, last: bool, rows: &[Arc<Row>]) -> Result<(), MessageError> {
-    if rows.len() > Message::MAX_ROWS {
-        return Err(MessageError::TooManyRows { count: rows.len() });
+fn check_snapshot(version: u64, last: bool, rows: &[Arc<WorkloadRow>]) -> Result<(), PresenceMessageError> {
+    if rows.len() > PresenceMessage::MAX_ROWS {
+        return Err(PresenceMessageError::TooManyRows { count: rows.len() });
     }
     // an empty part that is not the last would let a sender go on for ever
     if rows.is_empty() && !last {
-        return Err(MessageError::BadVersions { from: 0, to: version });
+        return Err(PresenceMessageError::BadVersions { from: 0, to: version });
     }
     for row in rows {
         if row.seq == 0 || row.seq > version {
-            return Err(MessageError::BadVersions { from: row.seq, to: version });
+            return Err(PresenceMessageError::BadVersions { from: row.seq, to: version });
         }
     }
     Ok(())
@@ -219,11 +219,11 @@ mod tests {
     use crate::row::tests::row;
 
     fn up(workload: u64, seq: u64) -> RowChange {
-        RowChange::Up(Arc::new(Row { seq, ..row(workload, &["a.b"]) }))
+        RowChange::Up(Arc::new(WorkloadRow { seq, ..row(workload, &["a.b"]) }))
     }
 
-    fn deltas(from: u64, to: u64, changes: Vec<RowChange>) -> Message {
-        Message::Deltas { incarnation: Incarnation(1), from, to, changes }
+    fn deltas(from: u64, to: u64, changes: Vec<RowChange>) -> PresenceMessage {
+        PresenceMessage::Deltas { incarnation: Incarnation(1), from, to, changes }
     }
 
     #[test]
@@ -244,9 +244,14 @@ mod tests {
 
     #[test]
     fn a_snapshot_part_is_not_empty_and_not_from_the_future() {
-        let part =
-            |last, rows| Message::Snapshot { incarnation: Incarnation(1), version: 5, part: 0, last, rows };
-        let at = |seq| Arc::new(Row { seq, ..row(1, &[]) });
+        let part = |last, rows| PresenceMessage::Snapshot {
+            incarnation: Incarnation(1),
+            version: 5,
+            part: 0,
+            last,
+            rows,
+        };
+        let at = |seq| Arc::new(WorkloadRow { seq, ..row(1, &[]) });
         assert_eq!(part(true, vec![]).check(), Ok(()));
         assert_eq!(part(false, vec![at(5)]).check(), Ok(()));
         assert!(part(false, vec![]).check().is_err());
@@ -256,10 +261,10 @@ mod tests {
 
     #[test]
     fn the_largest_message_fits_a_control_frame() {
-        let largest = Message::MAX_BYTES + Row::MAX_ENCODED + 64;
+        let largest = PresenceMessage::MAX_BYTES + WorkloadRow::MAX_ENCODED + 64;
         assert!(largest < 1 << 20);
         let message = deltas(3, 9, vec![up(1, 5), RowChange::Gone { workload: WorkloadId(2), seq: 9 }]);
-        let back: Message = serde_json::from_slice(&serde_json::to_vec(&message).unwrap()).unwrap();
+        let back: PresenceMessage = serde_json::from_slice(&serde_json::to_vec(&message).unwrap()).unwrap();
         assert_eq!(back, message);
     }
 }

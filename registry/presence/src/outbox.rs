@@ -3,14 +3,14 @@
 //! Nothing is queued: a message is made when it is asked for, from the table as it is then. A slow sibling costs no
 //! memory, and gets only the last of many changes of one row.
 
-use crate::own::OwnTable;
-use crate::replica::Replica;
-use crate::{Message, PresenceConfig, Row};
+use crate::local_table::LocalTable;
+use crate::replica::TableReplica;
+use crate::{PresenceConfig, PresenceMessage, WorkloadRow};
 use std::sync::Arc;
 use std::time::Instant;
 
 #[derive(Debug, Default)]
-pub(crate) struct Outbox {
+pub(crate) struct PresenceOutbox {
     up: bool,
     hello: bool,
     digest: bool,
@@ -19,26 +19,26 @@ pub(crate) struct Outbox {
     request: Option<bool>,
     /// The version up to which the sibling was told.
     sent: u64,
-    snapshot: Option<Snapshot>,
+    snapshot: Option<OutgoingSnapshot>,
     /// The version up to which changes are told without a pause.
     burst: u64,
     /// Not before then are later changes told, unless there are enough for a full message.
     rows_at: Option<Instant>,
-    answered: Option<Instant>,
+    last_reply_at: Option<Instant>,
 }
 
 /// A snapshot on its way out.
 #[derive(Debug)]
-struct Snapshot {
+struct OutgoingSnapshot {
     version: u64,
-    rows: Vec<Arc<Row>>,
+    rows: Vec<Arc<WorkloadRow>>,
     next_row: usize,
     next_part: u32,
 }
 
-impl Outbox {
+impl PresenceOutbox {
     /// A new connection: greet, and go on from now. The sibling asks for what it misses.
-    pub(crate) fn open(&mut self, own: &OwnTable) {
+    pub(crate) fn open(&mut self, own: &LocalTable) {
         *self = Self { up: true, hello: true, sent: own.version(), ..Self::default() };
     }
 
@@ -63,19 +63,20 @@ impl Outbox {
     }
 
     /// The sibling has `have` (nothing of this incarnation if 0) and asks for the rest, or for all.
-    pub(crate) fn answer(
+    pub(crate) fn handle_request(
         &mut self,
         now: Instant,
         have: u64,
         full: bool,
-        own: &OwnTable,
+        own: &LocalTable,
         config: &PresenceConfig,
     ) {
-        let too_soon = self.answered.is_some_and(|answered| now < answered + config.request_interval);
+        let too_soon =
+            self.last_reply_at.is_some_and(|last_reply_at| now < last_reply_at + config.request_interval);
         if self.snapshot.is_some() || too_soon || have > own.version() {
             return;
         }
-        self.answered = Some(now);
+        self.last_reply_at = Some(now);
         self.burst = own.version();
         if full || !own.covers(have) {
             self.start_snapshot(own);
@@ -84,13 +85,13 @@ impl Outbox {
         }
     }
 
-    fn start_snapshot(&mut self, own: &OwnTable) {
+    fn start_snapshot(&mut self, own: &LocalTable) {
         let rows = own.rows().cloned().collect();
-        self.snapshot = Some(Snapshot { version: own.version(), rows, next_row: 0, next_part: 0 });
+        self.snapshot = Some(OutgoingSnapshot { version: own.version(), rows, next_row: 0, next_part: 0 });
     }
 
     /// When changes that wait are told; nothing if none wait. Not once that time has come: they go when they are asked for.
-    pub(crate) fn next(&self, now: Instant, own: &OwnTable) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self, now: Instant, own: &LocalTable) -> Option<Instant> {
         let waits =
             self.up && self.snapshot.is_none() && own.version() > self.sent && self.sent >= self.burst;
         self.rows_at.filter(|&at| waits && at > now)
@@ -101,19 +102,19 @@ impl Outbox {
     pub(crate) fn poll(
         &mut self,
         now: Instant,
-        own: &OwnTable,
-        replica: &Replica,
+        own: &LocalTable,
+        replica: &TableReplica,
         config: &PresenceConfig,
-    ) -> Option<Message> {
+    ) -> Option<PresenceMessage> {
         if !self.up {
             return None;
         }
         let (incarnation, version, digest) = (own.incarnation, own.version(), own.digest());
         if std::mem::take(&mut self.hello) {
-            return Some(Message::Hello { incarnation, version, digest });
+            return Some(PresenceMessage::Hello { incarnation, version, digest });
         }
         if let Some((full, incarnation)) = self.request.take().zip(replica.incarnation()) {
-            return Some(Message::SnapshotRequest { incarnation, have: replica.version(), full });
+            return Some(PresenceMessage::SnapshotRequest { incarnation, have: replica.version(), full });
         }
         if let Some(message) = self.poll_rows(now, own, config) {
             return Some(message);
@@ -122,25 +123,30 @@ impl Outbox {
             return None;
         }
         if std::mem::take(&mut self.digest) {
-            return Some(Message::Digest { incarnation, version, digest });
+            return Some(PresenceMessage::Digest { incarnation, version, digest });
         }
-        std::mem::take(&mut self.heartbeat).then_some(Message::Heartbeat { incarnation, version })
+        std::mem::take(&mut self.heartbeat).then_some(PresenceMessage::Heartbeat { incarnation, version })
     }
 
-    fn poll_rows(&mut self, now: Instant, own: &OwnTable, config: &PresenceConfig) -> Option<Message> {
-        let max_rows = config.max_rows_per_message.clamp(1, Message::MAX_ROWS);
+    fn poll_rows(
+        &mut self,
+        now: Instant,
+        own: &LocalTable,
+        config: &PresenceConfig,
+    ) -> Option<PresenceMessage> {
+        let max_rows = config.max_rows_per_message.clamp(1, PresenceMessage::MAX_ROWS);
         if self.snapshot.is_none() && !own.covers(self.sent) {
             self.start_snapshot(own);
         }
         let incarnation = own.incarnation;
         if let Some(snapshot) = &mut self.snapshot {
             let (version, part) = (snapshot.version, snapshot.next_part);
-            let (rows, last) = snapshot.next(max_rows);
+            let (rows, last) = snapshot.take_part(max_rows);
             if last {
                 self.sent = version;
                 self.snapshot = None;
             }
-            return Some(Message::Snapshot { incarnation, version, part, last, rows });
+            return Some(PresenceMessage::Snapshot { incarnation, version, part, last, rows });
         }
         let from = self.sent;
         if from >= own.version() {
@@ -155,15 +161,15 @@ impl Outbox {
         }
         let (changes, to) = own.changes_after(from, max_rows);
         self.sent = to;
-        Some(Message::Deltas { incarnation, from, to, changes })
+        Some(PresenceMessage::Deltas { incarnation, from, to, changes })
     }
 }
 
-impl Snapshot {
-    fn next(&mut self, max_rows: usize) -> (Vec<Arc<Row>>, bool) {
+impl OutgoingSnapshot {
+    fn take_part(&mut self, max_rows: usize) -> (Vec<Arc<WorkloadRow>>, bool) {
         let mut bytes = 0;
-        let fits = |row: &&Arc<Row>| {
-            let fits = bytes < Message::MAX_BYTES;
+        let fits = |row: &&Arc<WorkloadRow>| {
+            let fits = bytes < PresenceMessage::MAX_BYTES;
             bytes += row.encoded_len();
             fits
         };
@@ -183,20 +189,20 @@ mod tests {
     use causeway_model::{NodeId, WorkloadId};
     use std::time::Duration;
 
-    fn drain(outbox: &mut Outbox, own: &OwnTable, config: &PresenceConfig) -> Vec<Message> {
-        let replica = Replica::new(NodeId(2));
+    fn drain(outbox: &mut PresenceOutbox, own: &LocalTable, config: &PresenceConfig) -> Vec<PresenceMessage> {
+        let replica = TableReplica::new(NodeId(2));
         let now = Instant::now();
         std::iter::from_fn(|| outbox.poll(now, own, &replica, config)).collect()
     }
 
-    fn kinds(messages: &[Message]) -> Vec<&'static str> {
-        let kind = |message: &Message| match message {
-            Message::Hello { .. } => "hello",
-            Message::Deltas { .. } => "deltas",
-            Message::Digest { .. } => "digest",
-            Message::SnapshotRequest { .. } => "request",
-            Message::Snapshot { .. } => "snapshot",
-            Message::Heartbeat { .. } => "heartbeat",
+    fn kinds(messages: &[PresenceMessage]) -> Vec<&'static str> {
+        let kind = |message: &PresenceMessage| match message {
+            PresenceMessage::Hello { .. } => "hello",
+            PresenceMessage::Deltas { .. } => "deltas",
+            PresenceMessage::Digest { .. } => "digest",
+            PresenceMessage::SnapshotRequest { .. } => "request",
+            PresenceMessage::Snapshot { .. } => "snapshot",
+            PresenceMessage::Heartbeat { .. } => "heartbeat",
         };
         messages.iter().map(kind).collect()
     }
@@ -204,8 +210,8 @@ mod tests {
     #[test]
     fn rows_go_before_the_digest_that_sums_them_up() {
         let config = PresenceConfig { max_rows_per_message: 2, ..PresenceConfig::default() };
-        let mut own = OwnTable::new(Incarnation(1), &config);
-        let mut outbox = Outbox::default();
+        let mut own = LocalTable::new(Incarnation(1), &config);
+        let mut outbox = PresenceOutbox::default();
         own.put(row(1, &[]));
         assert!(drain(&mut outbox, &own, &config).is_empty());
         outbox.open(&own);
@@ -220,30 +226,30 @@ mod tests {
     fn requests_are_answered_from_the_journal_or_with_a_snapshot_and_not_too_often() {
         let config =
             PresenceConfig { max_rows_per_message: 2, max_tombstones: 1, ..PresenceConfig::default() };
-        let mut own = OwnTable::new(Incarnation(1), &config);
-        let (mut outbox, now) = (Outbox::default(), Instant::now());
+        let mut own = LocalTable::new(Incarnation(1), &config);
+        let (mut outbox, now) = (PresenceOutbox::default(), Instant::now());
         (1..=5).for_each(|w| drop(own.put(row(w, &[]))));
         outbox.open(&own);
-        outbox.poll(now, &own, &Replica::new(NodeId(2)), &config);
-        outbox.answer(now, 2, false, &own, &config);
+        outbox.poll(now, &own, &TableReplica::new(NodeId(2)), &config);
+        outbox.handle_request(now, 2, false, &own, &config);
         assert_eq!(kinds(&drain(&mut outbox, &own, &config)), ["deltas", "deltas"]);
-        outbox.answer(now + Duration::from_millis(199), 2, false, &own, &config);
+        outbox.handle_request(now + Duration::from_millis(199), 2, false, &own, &config);
         assert!(drain(&mut outbox, &own, &config).is_empty());
         own.remove(WorkloadId(1));
         own.remove(WorkloadId(2));
-        outbox.answer(now + Duration::from_millis(200), 2, false, &own, &config);
+        outbox.handle_request(now + Duration::from_millis(200), 2, false, &own, &config);
         let sent = drain(&mut outbox, &own, &config);
         assert_eq!(kinds(&sent), ["snapshot", "snapshot"]);
-        assert!(matches!(sent[1], Message::Snapshot { part: 1, last: true, version: 7, .. }));
-        outbox.answer(now + Duration::from_millis(400), 8, false, &own, &config);
+        assert!(matches!(sent[1], PresenceMessage::Snapshot { part: 1, last: true, version: 7, .. }));
+        outbox.handle_request(now + Duration::from_millis(400), 8, false, &own, &config);
         assert!(drain(&mut outbox, &own, &config).is_empty());
     }
 
     #[test]
     fn a_sibling_that_fell_far_behind_gets_a_snapshot_unasked() {
         let config = PresenceConfig { max_tombstones: 1, ..PresenceConfig::default() };
-        let mut own = OwnTable::new(Incarnation(1), &config);
-        let mut outbox = Outbox::default();
+        let mut own = LocalTable::new(Incarnation(1), &config);
+        let mut outbox = PresenceOutbox::default();
         outbox.open(&own);
         for w in 1..=3 {
             own.put(row(w, &[]));
@@ -255,13 +261,17 @@ mod tests {
     #[test]
     fn changes_in_a_row_travel_together_and_hold_back_what_points_at_them() {
         let config = PresenceConfig { max_rows_per_message: 3, ..PresenceConfig::default() };
-        let mut own = OwnTable::new(Incarnation(1), &config);
-        let (mut outbox, start, replica) = (Outbox::default(), Instant::now(), Replica::new(NodeId(2)));
+        let mut own = LocalTable::new(Incarnation(1), &config);
+        let (mut outbox, start, replica) =
+            (PresenceOutbox::default(), Instant::now(), TableReplica::new(NodeId(2)));
         outbox.open(&own);
-        let poll = |outbox: &mut Outbox, own: &OwnTable, millis| {
+        let poll = |outbox: &mut PresenceOutbox, own: &LocalTable, millis| {
             let now = start + Duration::from_millis(millis);
             let sent: Vec<_> = std::iter::from_fn(|| outbox.poll(now, own, &replica, &config)).collect();
-            (kinds(&sent).join(" "), outbox.next(now, own).map(|at| at.duration_since(start).as_millis()))
+            (
+                kinds(&sent).join(" "),
+                outbox.next_deadline(now, own).map(|at| at.duration_since(start).as_millis()),
+            )
         };
         own.put(row(1, &[]));
         assert_eq!(poll(&mut outbox, &own, 0), ("hello deltas".into(), None));

@@ -4,12 +4,15 @@ mod query;
 #[cfg(test)]
 mod tests;
 
-use crate::lease::Leases;
-use crate::own::OwnTable;
-use crate::peer::Peer;
-use crate::replica::Room;
-use crate::view::View;
-use crate::{Counters, Event, Incarnation, Message, MessageError, PresenceConfig, Row, RowError};
+use crate::lease::LeaseTable;
+use crate::local_table::LocalTable;
+use crate::replica::RowBudget;
+use crate::sibling::PresenceSibling;
+use crate::view::PresenceView;
+use crate::{
+    Incarnation, PresenceConfig, PresenceCounters, PresenceEvent, PresenceMessage, PresenceMessageError,
+    RowError, WorkloadRow,
+};
 use causeway_model::{Health, NodeId, ServiceName, WorkloadId};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
@@ -25,17 +28,17 @@ use std::time::Instant;
 /// Messages to one sibling should arrive in the order in which they were polled, as on one stream; whatever is lost,
 /// repeated or reordered all the same is repaired within about two seconds.
 #[derive(Debug)]
-pub struct Presence {
+pub struct PresenceTracker {
     node: NodeId,
     config: PresenceConfig,
-    own: OwnTable,
-    leases: Leases,
+    own: LocalTable,
+    leases: LeaseTable,
     /// Local workloads whose leases ran out while their control connections stood: they count as gone, and are back when they are
     /// heard of again. A process that was stopped, or a machine that was paused, comes back like this.
-    lapsed: HashMap<WorkloadId, Row>,
-    peers: BTreeMap<NodeId, Peer>,
-    view: View,
-    counters: Counters,
+    lapsed: HashMap<WorkloadId, WorkloadRow>,
+    peers: BTreeMap<NodeId, PresenceSibling>,
+    view: PresenceView,
+    counters: PresenceCounters,
     /// The latest time that was given.
     now: Instant,
     /// When leases were last extended because this process stood still.
@@ -43,32 +46,32 @@ pub struct Presence {
     /// This gateway hears so few of its siblings that it is itself the one that is cut off.
     isolated: bool,
     /// The sibling that was served last, so that a talkative one does not starve the others.
-    turn: NodeId,
+    last_polled: NodeId,
 }
 
-impl Presence {
+impl PresenceTracker {
     /// The core of the gateway `node`. `incarnation` must be greater than that of every earlier process of that node.
     pub fn new(node: NodeId, incarnation: Incarnation, config: PresenceConfig, now: Instant) -> Self {
-        let mut view = View::new(node);
-        view.events.pace(config.service_interval, now);
+        let mut view = PresenceView::new(node);
+        view.events.throttle(config.service_interval, now);
         Self {
             node,
-            own: OwnTable::new(incarnation, &config),
-            leases: Leases::new(config.lease, now),
+            own: LocalTable::new(incarnation, &config),
+            leases: LeaseTable::new(config.lease, now),
             lapsed: HashMap::new(),
             peers: BTreeMap::new(),
             view,
-            counters: Counters::default(),
+            counters: PresenceCounters::default(),
             now,
             stalled: None,
             isolated: false,
-            turn: node,
+            last_polled: node,
             config,
         }
     }
 
     /// It is `now`.
-    fn at(&mut self, now: Instant) {
+    fn advance_clock(&mut self, now: Instant) {
         self.now = self.now.max(now);
         self.view.events.advance(self.now);
     }
@@ -79,8 +82,8 @@ impl Presence {
     /// # Errors
     /// The row breaks a limit, this gateway has as many workloads as it may, or the workload's id belongs to another
     /// identity, so that nobody takes over what is sent to a workload that he is not; nothing changes then.
-    pub fn handle_attach(&mut self, now: Instant, mut row: Row) -> Result<(), RowError> {
-        self.at(now);
+    pub fn handle_attach(&mut self, now: Instant, mut row: WorkloadRow) -> Result<(), RowError> {
+        self.advance_clock(now);
         row.check()?;
         let (workload, limit) = (row.workload, self.config.max_rows_per_gateway);
         if self.own.get(workload).is_none() && self.own.len() >= limit {
@@ -96,7 +99,7 @@ impl Presence {
         }
         self.lapsed.remove(&workload);
         self.leases.grant(now, workload);
-        self.update(Row { attached: true, ..row });
+        self.update(WorkloadRow { attached: true, ..row });
         Ok(())
     }
 
@@ -104,24 +107,24 @@ impl Presence {
     /// not attached here.
     pub fn handle_seen(&mut self, now: Instant, workload: WorkloadId) {
         if !self.leases.renew(now, workload) {
-            self.bring_back(now, workload);
+            self.restore_lapsed(now, workload);
         }
     }
 
     /// A workload that counted as gone although its control connection stands is heard of again.
-    fn bring_back(&mut self, now: Instant, workload: WorkloadId) {
+    fn restore_lapsed(&mut self, now: Instant, workload: WorkloadId) {
         let Some(row) = self.lapsed.remove(&workload) else { return };
-        self.at(now);
-        let room = self.own.len() < self.config.max_rows_per_gateway;
-        if room && !self.view.belongs_to_another(workload, &row.identity) {
+        self.advance_clock(now);
+        let has_capacity = self.own.len() < self.config.max_rows_per_gateway;
+        if has_capacity && !self.view.belongs_to_another(workload, &row.identity) {
             self.leases.grant(now, workload);
             self.update(row);
         }
     }
 
     /// A local workload said goodbye: this gateway stops vouching for it at once.
-    pub fn handle_goodbye(&mut self, now: Instant, workload: WorkloadId) {
-        self.at(now);
+    pub fn handle_deregister(&mut self, now: Instant, workload: WorkloadId) {
+        self.advance_clock(now);
         self.lapsed.remove(&workload);
         self.leases.end(workload);
         self.withdraw(workload);
@@ -131,10 +134,10 @@ impl Presence {
 
     /// The last control connection of a local workload was lost. Its row stays while its probes keep the lease.
     pub fn handle_detach(&mut self, now: Instant, workload: WorkloadId) {
-        self.at(now);
+        self.advance_clock(now);
         self.lapsed.remove(&workload);
         if let Some(row) = self.own.get(workload) {
-            self.update(Row { attached: false, ..Row::clone(row) });
+            self.update(WorkloadRow { attached: false, ..WorkloadRow::clone(row) });
         }
     }
 
@@ -146,10 +149,10 @@ impl Presence {
         service: &ServiceName,
         health: Health,
     ) {
-        self.at(now);
+        self.advance_clock(now);
         self.handle_seen(now, workload);
         let Some(row) = self.own.get(workload) else { return };
-        let mut row = Row::clone(row);
+        let mut row = WorkloadRow::clone(row);
         if let Some(served) = row.services.iter_mut().find(|served| served.name == *service) {
             served.health = health;
             self.update(row);
@@ -158,16 +161,16 @@ impl Presence {
 
     /// A local workload renewed its SVID: its key is `key` now. Nothing happens if it is not attached, or has that key.
     pub fn handle_renewed(&mut self, now: Instant, workload: WorkloadId, key: [u8; 32]) {
-        self.at(now);
+        self.advance_clock(now);
         if let Some(row) = self.own.get(workload).filter(|row| row.svid_key != key) {
-            let mut row = Row::clone(row);
+            let mut row = WorkloadRow::clone(row);
             row.renew(key);
             self.update(row);
         }
     }
 
-    fn update(&mut self, mut row: Row) {
-        self.view.names.share(&mut row);
+    fn update(&mut self, mut row: WorkloadRow) {
+        self.view.names.intern(&mut row);
         if let Some(row) = self.own.put(row) {
             self.view.put(self.node, row, true);
         }
@@ -182,16 +185,16 @@ impl Presence {
     /// A connection to a sibling is up; also when it replaces an earlier one. Messages of a node are believed only after
     /// this.
     pub fn handle_peer_up(&mut self, now: Instant, node: NodeId) {
-        self.at(now);
+        self.advance_clock(now);
         if node != self.node {
-            let peer = self.peers.entry(node).or_insert_with(|| Peer::new(node));
+            let peer = self.peers.entry(node).or_insert_with(|| PresenceSibling::new(node));
             peer.connected(now, &self.own, &self.config);
         }
     }
 
     /// The connection to a sibling was lost. It counts as alive until its silence has lasted too long.
     pub fn handle_peer_down(&mut self, now: Instant, node: NodeId) {
-        self.at(now);
+        self.advance_clock(now);
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.disconnected();
         }
@@ -199,11 +202,11 @@ impl Presence {
 
     /// A sibling was removed from the cluster. It is not believed any more; its rows stay for the grace of a dead gateway.
     pub fn handle_peer_removed(&mut self, now: Instant, node: NodeId) {
-        self.at(now);
+        self.advance_clock(now);
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.removed(now, &mut self.view);
         }
-        self.peers.retain(|_, peer| !peer.is_forgotten());
+        self.peers.retain(|_, peer| !peer.is_removable());
     }
 
     /// A message of the sibling `from`, as the transport authenticated it. Whatever it says concerns only the rows of
@@ -215,23 +218,23 @@ impl Presence {
         &mut self,
         now: Instant,
         from: NodeId,
-        message: Message,
-    ) -> Result<(), MessageError> {
-        self.at(now);
-        let room = self.room();
+        message: PresenceMessage,
+    ) -> Result<(), PresenceMessageError> {
+        self.advance_clock(now);
+        let budget = self.row_budget();
         let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.is_member()) else {
             self.counters.rejected_messages += 1;
-            return Err(MessageError::NotASibling { node: from });
+            return Err(PresenceMessageError::NotASibling { node: from });
         };
         message.check().inspect_err(|_| self.counters.rejected_messages += 1)?;
-        let Some(incarnation) = speaker(&message) else {
-            if let Message::SnapshotRequest { incarnation, have, full } = message {
-                peer.answer(now, (incarnation, have, full), &self.own, &self.config);
+        let Some(incarnation) = sender_incarnation(&message) else {
+            if let PresenceMessage::SnapshotRequest { incarnation, have, full } = message {
+                peer.handle_request(now, (incarnation, have, full), &self.own, &self.config);
             }
             return Ok(());
         };
-        if peer.heard(now, incarnation, &self.config, &mut self.view) {
-            let requested = peer.learn(now, message, room, &self.config, &mut self.view);
+        if peer.handle_incarnation(now, incarnation, &self.config, &mut self.view) {
+            let requested = peer.handle_message(now, message, budget, &self.config, &mut self.view);
             self.counters.requests += u64::from(requested);
             self.counters.refused_rows += peer.replica.take_refused();
             self.counters.bad_rows += peer.replica.take_bad();
@@ -247,42 +250,42 @@ impl Presence {
         self.peers.get_mut(&node)?.replica.take_first_bad()
     }
 
-    fn room(&self) -> Room {
+    fn row_budget(&self) -> RowBudget {
         let held: usize = self.peers.values().map(|peer| peer.replica.len()).sum();
-        let more = self.config.max_rows.saturating_sub(held);
-        Room { per_gateway: self.config.max_rows_per_gateway, more }
+        let remaining = self.config.max_rows.saturating_sub(held);
+        RowBudget { per_gateway: self.config.max_rows_per_gateway, remaining }
     }
 
     /// Time has passed.
     pub fn handle_timeout(&mut self, now: Instant) {
-        self.forgive_stall(now);
-        self.at(now);
+        self.compensate_stall(now);
+        self.advance_clock(now);
         while let Some(workload) = self.leases.expire(now) {
             self.counters.expired_leases += 1;
             if let Some(row) = self.own.get(workload).filter(|row| row.attached) {
-                self.lapsed.insert(workload, Row::clone(row));
+                self.lapsed.insert(workload, WorkloadRow::clone(row));
             }
             self.withdraw(workload);
             self.peers.values_mut().for_each(|peer| {
-                if peer.was_silent_before(now, &self.config) {
+                if peer.died_before_lease(now, &self.config) {
                     peer.drop_orphan(workload, &mut self.view);
                 }
             });
         }
-        self.look_around(now);
+        self.update_isolation(now);
         for peer in self.peers.values_mut() {
-            peer.timeout(now, self.isolated, &self.config, &mut self.view);
+            peer.handle_timeout(now, self.isolated, &self.config, &mut self.view);
         }
-        self.peers.retain(|_, peer| !peer.is_forgotten());
+        self.peers.retain(|_, peer| !peer.is_removable());
     }
 
     /// A gateway that hears less than half of a cluster of three or more is itself the one that is cut off: it goes on with what it
     /// was told last, and calls no workload gone that others vouched for. Of two none can tell.
-    fn look_around(&mut self, now: Instant) {
+    fn update_isolation(&mut self, now: Instant) {
         let members = self.peers.values().filter(|peer| peer.is_member());
-        let (all, heard) =
-            members.fold((1, 1), |(all, heard), peer| (all + 1, heard + usize::from(peer.is_alive())));
-        let isolated = all > 2 && 2 * heard <= all;
+        let (all, alive) =
+            members.fold((1, 1), |(all, alive), peer| (all + 1, alive + usize::from(peer.is_alive())));
+        let isolated = all > 2 && 2 * alive <= all;
         if self.isolated && !isolated {
             self.peers.values_mut().for_each(|peer| peer.begin_grace(now, &self.config));
         }
@@ -291,14 +294,14 @@ impl Presence {
 
     /// When this process stood still (stopped, starved, its machine paused), the probes that came meanwhile wait unread.
     /// To believe in that silence would declare every workload of this gateway gone at once.
-    fn forgive_stall(&mut self, now: Instant) {
-        let late = self.poll_timeout().is_some_and(|due| due + self.config.stall < now);
-        let lately = self.stalled.is_some_and(|stalled| now < stalled + self.config.dead_gateway_grace);
-        if late && !lately {
+    fn compensate_stall(&mut self, now: Instant) {
+        let late = self.poll_timeout().is_some_and(|due| due + self.config.stall_threshold < now);
+        let recent = self.stalled.is_some_and(|stalled| now < stalled + self.config.dead_gateway_grace);
+        if late && !recent {
             self.stalled = Some(now);
             self.counters.stalls += 1;
             self.leases.extend_all(now);
-            self.peers.values_mut().for_each(|peer| peer.forgive_silence(now));
+            self.peers.values_mut().for_each(|peer| peer.reset_last_seen(now));
         }
     }
 
@@ -306,17 +309,17 @@ impl Presence {
     pub fn poll_timeout(&self) -> Option<Instant> {
         let peers =
             self.peers.values().filter_map(|peer| peer.next_timeout(self.now, &self.own, &self.config));
-        peers.chain(self.leases.next()).chain(self.view.events.next()).min()
+        peers.chain(self.leases.next_deadline()).chain(self.view.events.next_deadline()).min()
     }
 
     /// The next message, and the sibling to send it to. Messages are made when asked for, so a driver that cannot send
     /// should not ask; see [`poll_transmit_to`](Self::poll_transmit_to).
-    pub fn poll_transmit(&mut self) -> Option<(NodeId, Message)> {
-        let later = (Bound::Excluded(self.turn), Bound::Unbounded);
-        for range in [later, (Bound::Unbounded, Bound::Included(self.turn))] {
+    pub fn poll_transmit(&mut self) -> Option<(NodeId, PresenceMessage)> {
+        let later = (Bound::Excluded(self.last_polled), Bound::Unbounded);
+        for range in [later, (Bound::Unbounded, Bound::Included(self.last_polled))] {
             for (&node, peer) in self.peers.range_mut(range) {
                 if let Some(message) = peer.poll(self.now, &self.own, &self.config) {
-                    self.turn = node;
+                    self.last_polled = node;
                     return Some((node, message));
                 }
             }
@@ -326,24 +329,24 @@ impl Presence {
 
     /// The next message to one sibling, for a driver with a send queue for each: a sibling whose queue is full is not
     /// asked for, and later gets only the last of many changes.
-    pub fn poll_transmit_to(&mut self, node: NodeId) -> Option<Message> {
+    pub fn poll_transmit_to(&mut self, node: NodeId) -> Option<PresenceMessage> {
         self.peers.get_mut(&node)?.poll(self.now, &self.own, &self.config)
     }
 
     /// The next change of the merged view: those of workloads first, then those of services.
-    pub fn poll_event(&mut self) -> Option<Event> {
+    pub fn poll_event(&mut self) -> Option<PresenceEvent> {
         self.view.events.poll()
     }
 }
 
 /// The process that a message speaks for; nothing for a request, which names its receiver's.
-fn speaker(message: &Message) -> Option<Incarnation> {
+fn sender_incarnation(message: &PresenceMessage) -> Option<Incarnation> {
     match message {
-        Message::Hello { incarnation, .. }
-        | Message::Deltas { incarnation, .. }
-        | Message::Digest { incarnation, .. }
-        | Message::Snapshot { incarnation, .. }
-        | Message::Heartbeat { incarnation, .. } => Some(*incarnation),
-        Message::SnapshotRequest { .. } => None,
+        PresenceMessage::Hello { incarnation, .. }
+        | PresenceMessage::Deltas { incarnation, .. }
+        | PresenceMessage::Digest { incarnation, .. }
+        | PresenceMessage::Snapshot { incarnation, .. }
+        | PresenceMessage::Heartbeat { incarnation, .. } => Some(*incarnation),
+        PresenceMessage::SnapshotRequest { .. } => None,
     }
 }

@@ -7,30 +7,30 @@
 //! Rows that are refused are the exception. Of a workload whose new row breaks a limit the row before stays until the sibling says
 //! something better, or that the workload is gone; the digests differ meanwhile.
 
-use crate::view::View;
-use crate::{Incarnation, Row, RowChange, RowError, TableDigest};
+use crate::view::PresenceView;
+use crate::{Incarnation, RowChange, RowError, TableDigest, WorkloadRow};
 use causeway_model::{NodeId, WorkloadId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// A snapshot that pauses longer than this between two parts is asked for again.
-const STAGING_PATIENCE: Duration = Duration::from_secs(1);
+const STAGING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How much of what a sibling says may be taken.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Room {
+pub(crate) struct RowBudget {
     /// The most rows of one gateway.
     pub(crate) per_gateway: usize,
     /// How many more rows of siblings fit in all.
-    pub(crate) more: usize,
+    pub(crate) remaining: usize,
 }
 
 /// What a sibling's words mean for its copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum ReplicaSyncStatus {
     /// Nothing is missing, as far as these words tell.
-    Fine,
+    NoGap,
     /// The copy equals the table.
     Equal,
     /// Changes are missing.
@@ -40,14 +40,14 @@ pub(crate) enum Verdict {
 }
 
 #[derive(Debug)]
-pub(crate) struct Replica {
+pub(crate) struct TableReplica {
     node: NodeId,
     alive: bool,
     incarnation: Option<Incarnation>,
     version: u64,
     digest: TableDigest,
-    rows: BTreeMap<WorkloadId, Held>,
-    staging: Option<Staging>,
+    rows: BTreeMap<WorkloadId, ReplicatedRow>,
+    staging: Option<StagedSnapshot>,
     /// Not after the first row of an older incarnation goes. Kept, because to search for it takes a look at every row.
     next_orphan: Option<Instant>,
     /// Rows not taken because a limit was reached, since they were last counted.
@@ -62,15 +62,15 @@ struct BadRows {
     count: u64,
     /// The first of this incarnation, until it is told.
     first: Option<RowError>,
-    noted: bool,
+    reported: bool,
 }
 
 impl BadRows {
     /// Whether `row` keeps to the limits; noted if not.
-    fn pass(&mut self, row: &Row) -> bool {
+    fn accept(&mut self, row: &WorkloadRow) -> bool {
         let Err(error) = row.check() else { return true };
         self.count += 1;
-        if !std::mem::replace(&mut self.noted, true) {
+        if !std::mem::replace(&mut self.reported, true) {
             self.first = Some(error);
         }
         false
@@ -78,8 +78,8 @@ impl BadRows {
 }
 
 #[derive(Debug)]
-struct Held {
-    row: Arc<Row>,
+struct ReplicatedRow {
+    row: Arc<WorkloadRow>,
     /// Set when the row is of an older incarnation: when it goes.
     orphan_until: Option<Instant>,
 }
@@ -87,24 +87,24 @@ struct Held {
 /// The parts of a snapshot that have come so far, in any order. Snapshots of the same version have the same parts, so a
 /// repeated one fills the holes.
 #[derive(Debug)]
-struct Staging {
+struct StagedSnapshot {
     version: u64,
     parts: BTreeSet<u32>,
     last_part: Option<u32>,
-    rows: BTreeMap<WorkloadId, Arc<Row>>,
+    rows: BTreeMap<WorkloadId, Arc<WorkloadRow>>,
     /// Workloads with rows that were not taken: what is known of them stays.
     bad: BTreeSet<WorkloadId>,
-    touched: Instant,
+    last_part_at: Instant,
 }
 
-impl Staging {
+impl StagedSnapshot {
     fn new(version: u64, now: Instant) -> Self {
         let (rows, bad) = (BTreeMap::new(), BTreeSet::new());
-        Self { version, parts: BTreeSet::new(), last_part: None, rows, bad, touched: now }
+        Self { version, parts: BTreeSet::new(), last_part: None, rows, bad, last_part_at: now }
     }
 
     /// Takes a part; returns how many rows were left out because there are too many.
-    fn add(&mut self, part: Part, room: Room, bad: &mut BadRows) -> u64 {
+    fn add(&mut self, part: TableSnapshotPart, budget: RowBudget, bad: &mut BadRows) -> u64 {
         if !self.parts.insert(part.number) {
             return 0;
         }
@@ -113,9 +113,9 @@ impl Staging {
         }
         let mut refused = 0;
         for row in part.rows {
-            if self.rows.len() + self.bad.len() >= room.per_gateway {
+            if self.rows.len() + self.bad.len() >= budget.per_gateway {
                 refused += 1;
-            } else if bad.pass(&row) {
+            } else if bad.accept(&row) {
                 self.rows.insert(row.workload, row);
             } else {
                 self.bad.insert(row.workload);
@@ -132,14 +132,14 @@ impl Staging {
 }
 
 /// A part of a snapshot.
-pub(crate) struct Part {
+pub(crate) struct TableSnapshotPart {
     pub(crate) version: u64,
     pub(crate) number: u32,
     pub(crate) last: bool,
-    pub(crate) rows: Vec<Arc<Row>>,
+    pub(crate) rows: Vec<Arc<WorkloadRow>>,
 }
 
-impl Replica {
+impl TableReplica {
     pub(crate) fn new(node: NodeId) -> Self {
         Self {
             node,
@@ -170,7 +170,7 @@ impl Replica {
 
     /// Whether a snapshot is on its way.
     pub(crate) fn is_staging(&self, now: Instant) -> bool {
-        self.staging.as_ref().is_some_and(|staging| now < staging.touched + STAGING_PATIENCE)
+        self.staging.as_ref().is_some_and(|staging| now < staging.last_part_at + STAGING_TIMEOUT)
     }
 
     pub(crate) fn abandon_staging(&mut self) {
@@ -178,7 +178,7 @@ impl Replica {
     }
 
     /// The sibling came alive or fell silent.
-    pub(crate) fn set_alive(&mut self, alive: bool, view: &mut View) {
+    pub(crate) fn set_alive(&mut self, alive: bool, view: &mut PresenceView) {
         if self.alive != alive {
             self.alive = alive;
             let current = self.rows.iter().filter(|(_, held)| held.orphan_until.is_none());
@@ -187,7 +187,7 @@ impl Replica {
     }
 
     /// Takes a new incarnation of the sibling: what the older one said stays until `until` at most.
-    pub(crate) fn fence(&mut self, incarnation: Incarnation, until: Instant, view: &mut View) {
+    pub(crate) fn fence(&mut self, incarnation: Incarnation, until: Instant, view: &mut PresenceView) {
         for (&workload, held) in &mut self.rows {
             if held.orphan_until.is_none() {
                 held.orphan_until = Some(until);
@@ -199,12 +199,12 @@ impl Replica {
         self.version = 0;
         self.digest = TableDigest::default();
         self.staging = None;
-        self.bad.noted = false;
+        self.bad.reported = false;
     }
 
     /// Keeps what a dead sibling said until `until`, but for what live gateways say better. When it is heard again it has to say
     /// everything again.
-    pub(crate) fn hold(&mut self, until: Instant, view: &mut View) {
+    pub(crate) fn hold(&mut self, until: Instant, view: &mut PresenceView) {
         if let Some(incarnation) = self.incarnation {
             self.fence(incarnation, until, view);
         }
@@ -252,7 +252,7 @@ impl Replica {
         self.bad.first.take()
     }
 
-    pub(crate) fn drop_orphan(&mut self, workload: WorkloadId, view: &mut View) {
+    pub(crate) fn drop_orphan(&mut self, workload: WorkloadId, view: &mut PresenceView) {
         if self.rows.get(&workload).is_some_and(|held| held.orphan_until.is_some()) {
             self.rows.remove(&workload);
             view.remove(self.node, workload);
@@ -260,8 +260,8 @@ impl Replica {
         }
     }
 
-    pub(crate) fn drop_orphans(&mut self, now: Instant, view: &mut View) {
-        let due = |held: &Held| held.orphan_until.is_some_and(|until| until <= now);
+    pub(crate) fn drop_orphans(&mut self, now: Instant, view: &mut PresenceView) {
+        let due = |held: &ReplicatedRow| held.orphan_until.is_some_and(|until| until <= now);
         for (&workload, _) in self.rows.iter().filter(|(_, held)| due(held)) {
             view.remove(self.node, workload);
         }
@@ -270,20 +270,20 @@ impl Replica {
     }
 
     /// Forgets everything, the incarnation included.
-    pub(crate) fn clear(&mut self, view: &mut View) {
+    pub(crate) fn clear(&mut self, view: &mut PresenceView) {
         self.rows.keys().for_each(|&workload| view.remove(self.node, workload));
-        let bad = BadRows { noted: false, ..std::mem::take(&mut self.bad) };
+        let bad = BadRows { reported: false, ..std::mem::take(&mut self.bad) };
         *self = Self { refused: self.refused, bad, ..Self::new(self.node) };
     }
 
     /// The sibling says what its table looks like.
-    pub(crate) fn compare(&self, version: u64, digest: Option<TableDigest>) -> Verdict {
+    pub(crate) fn compare(&self, version: u64, digest: Option<TableDigest>) -> ReplicaSyncStatus {
         match (version.cmp(&self.version), digest) {
-            (std::cmp::Ordering::Greater, _) => Verdict::Behind,
-            (std::cmp::Ordering::Equal, Some(digest)) if digest == self.digest => Verdict::Equal,
-            (std::cmp::Ordering::Equal, Some(_)) => Verdict::Different,
+            (std::cmp::Ordering::Greater, _) => ReplicaSyncStatus::Behind,
+            (std::cmp::Ordering::Equal, Some(digest)) if digest == self.digest => ReplicaSyncStatus::Equal,
+            (std::cmp::Ordering::Equal, Some(_)) => ReplicaSyncStatus::Different,
             // overtaken by what was sent later, or no digest
-            _ => Verdict::Fine,
+            _ => ReplicaSyncStatus::NoGap,
         }
     }
 
@@ -292,64 +292,70 @@ impl Replica {
         &mut self,
         (from, to): (u64, u64),
         changes: Vec<RowChange>,
-        mut room: Room,
-        view: &mut View,
-    ) -> Verdict {
+        mut budget: RowBudget,
+        view: &mut PresenceView,
+    ) -> ReplicaSyncStatus {
         if to <= self.version {
-            return Verdict::Fine;
+            return ReplicaSyncStatus::NoGap;
         }
         if from > self.version {
-            return Verdict::Behind;
+            return ReplicaSyncStatus::Behind;
         }
         let known = self.version;
         for change in changes.into_iter().filter(|change| change.seq() > known) {
             match change {
-                RowChange::Up(row) if !self.bad.pass(&row) => {}
-                RowChange::Up(row) => self.put(row, &mut room, view),
+                RowChange::Up(row) if !self.bad.accept(&row) => {}
+                RowChange::Up(row) => self.put(row, &mut budget, view),
                 RowChange::Gone { workload, .. } => self.remove(workload, view),
             }
         }
         self.version = to;
         self.staging.take_if(|staging| staging.version < to);
-        Verdict::Fine
+        ReplicaSyncStatus::NoGap
     }
 
     /// A part of the sibling's whole table. Rows beyond the limit of one gateway are counted and left out.
-    pub(crate) fn stage(&mut self, now: Instant, part: Part, room: Room, view: &mut View) {
+    pub(crate) fn stage(
+        &mut self,
+        now: Instant,
+        part: TableSnapshotPart,
+        budget: RowBudget,
+        view: &mut PresenceView,
+    ) {
         // every part but the last has a row, so the number of parts is bounded as the number of rows is
-        let too_many = usize::try_from(part.number).is_ok_and(|number| number > room.per_gateway);
+        let too_many = usize::try_from(part.number).is_ok_and(|number| number > budget.per_gateway);
         if part.version < self.version || too_many {
             return;
         }
         let mut staging = match self.staging.take() {
             Some(staging) if staging.version >= part.version => staging,
-            _ => Staging::new(part.version, now),
+            _ => StagedSnapshot::new(part.version, now),
         };
         if staging.version == part.version {
-            staging.touched = now;
-            self.refused += staging.add(part, room, &mut self.bad);
+            staging.last_part_at = now;
+            self.refused += staging.add(part, budget, &mut self.bad);
         }
         if staging.is_complete() {
-            self.replace(staging, room, view);
+            self.replace(staging, budget, view);
         } else {
             self.staging = Some(staging);
         }
     }
 
     /// Makes the copy equal to a snapshot. Rows of an older incarnation are not the snapshot's to remove.
-    fn replace(&mut self, snapshot: Staging, mut room: Room, view: &mut View) {
-        let missing = |(workload, held): (&WorkloadId, &Held)| {
+    fn replace(&mut self, snapshot: StagedSnapshot, mut budget: RowBudget, view: &mut PresenceView) {
+        let missing = |(workload, held): (&WorkloadId, &ReplicatedRow)| {
             let named = snapshot.rows.contains_key(workload) || snapshot.bad.contains(workload);
             (held.orphan_until.is_none() && !named).then_some(*workload)
         };
         let gone: Vec<WorkloadId> = self.rows.iter().filter_map(missing).collect();
-        room.more = room.more.saturating_add(gone.len());
+        budget.remaining = budget.remaining.saturating_add(gone.len());
         gone.into_iter().for_each(|workload| self.remove(workload, view));
-        snapshot.rows.into_values().for_each(|row| self.put(row, &mut room, view));
+        snapshot.rows.into_values().for_each(|row| self.put(row, &mut budget, view));
         self.version = snapshot.version;
     }
 
-    fn put(&mut self, mut row: Arc<Row>, room: &mut Room, view: &mut View) {
+    fn put(&mut self, mut row: Arc<WorkloadRow>, budget: &mut RowBudget, view: &mut PresenceView) {
         let workload = row.workload;
         match self.rows.get(&workload) {
             Some(held) if held.orphan_until.is_none() => {
@@ -359,19 +365,19 @@ impl Replica {
                 self.digest.remove(workload, held.row.seq);
             }
             Some(_) => {}
-            None if room.more == 0 || self.rows.len() >= room.per_gateway => {
+            None if budget.remaining == 0 || self.rows.len() >= budget.per_gateway => {
                 self.refused += 1;
                 return;
             }
-            None => room.more -= 1,
+            None => budget.remaining -= 1,
         }
         self.digest.add(workload, row.seq);
-        view.names.share(Arc::make_mut(&mut row));
-        self.rows.insert(workload, Held { row: row.clone(), orphan_until: None });
+        view.names.intern(Arc::make_mut(&mut row));
+        self.rows.insert(workload, ReplicatedRow { row: row.clone(), orphan_until: None });
         view.put(self.node, row, self.alive);
     }
 
-    fn remove(&mut self, workload: WorkloadId, view: &mut View) {
+    fn remove(&mut self, workload: WorkloadId, view: &mut PresenceView) {
         let Some(held) = self.rows.remove(&workload) else { return };
         if held.orphan_until.is_none() {
             self.digest.remove(workload, held.row.seq);
@@ -385,10 +391,10 @@ mod tests {
     use super::*;
     use crate::row::tests::row;
 
-    const ROOM: Room = Room { per_gateway: 100, more: 100 };
+    const ROOM: RowBudget = RowBudget { per_gateway: 100, remaining: 100 };
 
-    fn at(workload: u64, seq: u64) -> Arc<Row> {
-        Arc::new(Row { seq, ..row(workload, &["a.b"]) })
+    fn at(workload: u64, seq: u64) -> Arc<WorkloadRow> {
+        Arc::new(WorkloadRow { seq, ..row(workload, &["a.b"]) })
     }
 
     fn up(workload: u64, seq: u64) -> RowChange {
@@ -399,46 +405,60 @@ mod tests {
         RowChange::Gone { workload: WorkloadId(workload), seq }
     }
 
-    fn fixture() -> (Replica, View) {
-        let (mut replica, mut view) = (Replica::new(NodeId(2)), View::new(NodeId(1)));
+    fn fixture() -> (TableReplica, PresenceView) {
+        let (mut replica, mut view) = (TableReplica::new(NodeId(2)), PresenceView::new(NodeId(1)));
         replica.set_alive(true, &mut view);
         replica.fence(Incarnation(1), Instant::now(), &mut view);
         (replica, view)
     }
 
-    fn held(view: &View) -> Vec<u64> {
+    fn held(view: &PresenceView) -> Vec<u64> {
         view.workloads().map(|workload| workload.row.workload.0).collect()
     }
 
     #[test]
     fn deltas_apply_once_in_order_and_without_gaps() {
         let (mut replica, mut view) = fixture();
-        assert_eq!(replica.apply((0, 2), vec![up(1, 1), up(2, 2)], ROOM, &mut view), Verdict::Fine);
-        assert_eq!(replica.apply((3, 4), vec![up(4, 4)], ROOM, &mut view), Verdict::Behind);
-        assert_eq!(replica.apply((1, 4), vec![gone(2, 3), up(4, 4)], ROOM, &mut view), Verdict::Fine);
-        assert_eq!(replica.apply((0, 2), vec![up(1, 1), up(2, 2)], ROOM, &mut view), Verdict::Fine);
+        assert_eq!(
+            replica.apply((0, 2), vec![up(1, 1), up(2, 2)], ROOM, &mut view),
+            ReplicaSyncStatus::NoGap
+        );
+        assert_eq!(replica.apply((3, 4), vec![up(4, 4)], ROOM, &mut view), ReplicaSyncStatus::Behind);
+        assert_eq!(
+            replica.apply((1, 4), vec![gone(2, 3), up(4, 4)], ROOM, &mut view),
+            ReplicaSyncStatus::NoGap
+        );
+        assert_eq!(
+            replica.apply((0, 2), vec![up(1, 1), up(2, 2)], ROOM, &mut view),
+            ReplicaSyncStatus::NoGap
+        );
         assert_eq!((held(&view), replica.version()), (vec![1, 4], 4));
         let mut digest = TableDigest::default();
         digest.add(WorkloadId(1), 1);
         digest.add(WorkloadId(4), 4);
-        assert_eq!(replica.compare(4, Some(digest)), Verdict::Equal);
-        assert_eq!(replica.compare(4, Some(TableDigest::default())), Verdict::Different);
-        assert_eq!(replica.compare(5, None), Verdict::Behind);
-        assert_eq!(replica.compare(3, Some(TableDigest::default())), Verdict::Fine);
+        assert_eq!(replica.compare(4, Some(digest)), ReplicaSyncStatus::Equal);
+        assert_eq!(replica.compare(4, Some(TableDigest::default())), ReplicaSyncStatus::Different);
+        assert_eq!(replica.compare(5, None), ReplicaSyncStatus::Behind);
+        assert_eq!(replica.compare(3, Some(TableDigest::default())), ReplicaSyncStatus::NoGap);
     }
 
     #[test]
     fn a_snapshot_replaces_the_copy_when_all_its_parts_came() {
         let (mut replica, mut view) = fixture();
         let now = Instant::now();
-        let part = |number, last, rows| Part { version: 9, number, last, rows };
+        let part = |number, last, rows| TableSnapshotPart { version: 9, number, last, rows };
         replica.apply((0, 2), vec![up(1, 1), up(2, 2)], ROOM, &mut view);
         replica.stage(now, part(2, true, vec![at(4, 4)]), ROOM, &mut view);
         replica.stage(now, part(0, false, vec![at(3, 3)]), ROOM, &mut view);
         replica.stage(now, part(0, false, vec![at(3, 3)]), ROOM, &mut view);
-        assert!(replica.is_staging(now) && !replica.is_staging(now + STAGING_PATIENCE));
+        assert!(replica.is_staging(now) && !replica.is_staging(now + STAGING_TIMEOUT));
         assert_eq!(held(&view), [1, 2]);
-        replica.stage(now, Part { version: 8, ..part(1, false, vec![at(5, 5)]) }, ROOM, &mut view);
+        replica.stage(
+            now,
+            TableSnapshotPart { version: 8, ..part(1, false, vec![at(5, 5)]) },
+            ROOM,
+            &mut view,
+        );
         replica.stage(now, part(1, false, vec![at(2, 8)]), ROOM, &mut view);
         assert_eq!((held(&view), replica.version()), (vec![2, 3, 4], 9));
         assert!(!replica.is_staging(now));
@@ -448,13 +468,18 @@ mod tests {
     fn rows_beyond_a_limit_are_counted_and_left_out() {
         let (mut replica, mut view) = fixture();
         let changes = (1..=5).map(|i| up(i, i)).collect();
-        replica.apply((0, 5), changes, Room { per_gateway: 3, more: 100 }, &mut view);
+        replica.apply((0, 5), changes, RowBudget { per_gateway: 3, remaining: 100 }, &mut view);
         assert_eq!((replica.len(), replica.refused), (3, 2));
-        replica.apply((5, 7), vec![up(6, 6), up(1, 7)], Room { per_gateway: 100, more: 0 }, &mut view);
+        replica.apply(
+            (5, 7),
+            vec![up(6, 6), up(1, 7)],
+            RowBudget { per_gateway: 100, remaining: 0 },
+            &mut view,
+        );
         assert_eq!((replica.len(), replica.refused, replica.version()), (3, 3, 7));
         let rows = (1..=5).map(|i| at(i, i)).collect();
-        let part = Part { version: 9, number: 0, last: true, rows };
-        replica.stage(Instant::now(), part, Room { per_gateway: 4, more: 0 }, &mut view);
+        let part = TableSnapshotPart { version: 9, number: 0, last: true, rows };
+        replica.stage(Instant::now(), part, RowBudget { per_gateway: 4, remaining: 0 }, &mut view);
         assert_eq!((replica.len(), replica.refused), (3, 5));
     }
 
@@ -470,7 +495,7 @@ mod tests {
         replica.apply((0, 2), vec![up(1, 1), gone(2, 2)], ROOM, &mut view);
         assert!(view.get(WorkloadId(1)).unwrap().alive);
         assert_eq!(held(&view), [1, 3]);
-        let empty = Part { version: 3, number: 0, last: true, rows: vec![at(1, 1)] };
+        let empty = TableSnapshotPart { version: 3, number: 0, last: true, rows: vec![at(1, 1)] };
         replica.stage(now, empty, ROOM, &mut view);
         assert_eq!((held(&view), replica.next_orphan()), (vec![1, 3], Some(until)));
         replica.drop_orphans(until, &mut view);

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 /// A service that a workload serves, as an endpoint of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ServedService {
+pub struct WorkloadService {
     /// The service.
     pub name: ServiceName,
     /// The ports it serves.
@@ -18,27 +18,29 @@ pub struct ServedService {
 
 /// What one gateway knows of one workload that is attached to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Row {
+pub struct WorkloadRow {
     /// The workload; new at every start of its process.
     pub workload: WorkloadId,
     /// Who it is.
     pub identity: SpiffeId,
-    /// What it serves, each service once; at most [`Row::MAX_SERVICES`].
-    pub services: Vec<ServedService>,
+    /// What it serves, each service once; at most [`WorkloadRow::MAX_SERVICES`].
+    pub services: Vec<WorkloadService>,
     /// Where it runs.
     pub locality: Locality,
     /// Its share of the requests among the endpoints of a service; no unit.
     pub weight: u16,
-    /// Its direct addresses, best first; at most [`Row::MAX_OVERLAY`].
+    /// Its direct addresses, best first; at most [`WorkloadRow::MAX_OVERLAY`].
     pub overlay: Vec<SocketAddr>,
-    /// The release that it runs; at most [`Row::MAX_RELEASE`] bytes.
+    /// The release that it runs; at most [`WorkloadRow::MAX_RELEASE`] bytes.
     pub release: String,
     /// SHA-256 of the SubjectPublicKeyInfo of its newest SVID that this gateway knows of; zero when unknown.
     pub svid_key: [u8; 32],
-    /// The same of those before, whose connections may still stand, the newest first; at most [`Row::MAX_OLDER_KEYS`].
+    /// The same of those before, whose connections may still stand, the newest first; at most
+    /// [`WorkloadRow::MAX_OLDER_KEYS`].
     pub older_keys: Box<[[u8; 32]]>,
-    /// The owner's version at which this row last changed. The owning gateway sets it; what a caller of
-    /// [`Presence::handle_attach`](crate::Presence::handle_attach) gives is not looked at.
+    /// The owner's version at which this row last changed. The owning gateway sets it; what a
+    /// caller of [`PresenceTracker::handle_attach`](crate::Presence::handle_attach) gives is not
+    /// looked at.
     pub seq: u64,
     /// Whether the owner has a control connection to it. The owning gateway sets it, like `seq`.
     pub attached: bool,
@@ -152,7 +154,7 @@ impl RowError {
     }
 }
 
-impl Row {
+impl WorkloadRow {
     /// The most services in a row.
     pub const MAX_SERVICES: usize = 64;
     /// The most direct addresses in a row.
@@ -162,7 +164,7 @@ impl Row {
     pub const MAX_OLDER_KEYS: usize = 3;
     /// The longest release, in bytes.
     pub const MAX_RELEASE: usize = 64;
-    /// The largest row, in bytes as [`Row::encoded_len`] counts them.
+    /// The largest row, in bytes as [`WorkloadRow::encoded_len`] counts them.
     pub const MAX_ENCODED: usize = 16 * 1024;
 
     /// Checks the limits of a row.
@@ -180,7 +182,7 @@ impl Row {
         if self.older_keys.len() > Self::MAX_OLDER_KEYS {
             return Err(RowError::TooManyKeys { workload, count: self.older_keys.len() });
         }
-        if let Some(&address) = self.overlay.iter().find(|address| !can_be_sent_to(address)) {
+        if let Some(&address) = self.overlay.iter().find(|address| !is_valid_destination(address)) {
             return Err(RowError::BadAddress { workload, address });
         }
         self.check_text("release", &self.release, Self::MAX_RELEASE)?;
@@ -230,17 +232,17 @@ impl Row {
     }
 
     /// The service of that name, if the workload serves it.
-    pub fn service(&self, name: &ServiceName) -> Option<&ServedService> {
+    pub fn service(&self, name: &ServiceName) -> Option<&WorkloadService> {
         self.services.iter().find(|service| service.name == *name)
     }
 
     /// Whether `other` says the same of the workload as an endpoint; who says it, when, and which keys it has does not count.
-    pub fn says_the_same(&self, other: &Self) -> bool {
+    pub fn has_same_endpoint(&self, other: &Self) -> bool {
         self.differs_only_in_services(other) && self.services == other.services
     }
 
     /// Whether `other` says the same of its keys.
-    pub(crate) fn has_the_same_keys(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_keys(&self, other: &Self) -> bool {
         self.svid_key == other.svid_key && self.older_keys == other.older_keys
     }
 
@@ -280,7 +282,7 @@ impl Row {
     }
 }
 
-fn can_be_sent_to(address: &SocketAddr) -> bool {
+fn is_valid_destination(address: &SocketAddr) -> bool {
     address.port() != 0 && !address.ip().is_unspecified() && !address.ip().is_multicast()
 }
 
@@ -289,14 +291,14 @@ pub(crate) mod tests {
     use super::*;
     use causeway_model::{Protocol, ServicePort};
 
-    pub(crate) fn row(workload: u64, services: &[&str]) -> Row {
+    pub(crate) fn row(workload: u64, services: &[&str]) -> WorkloadRow {
         let port = ServicePort { port: 80, protocol: Protocol::Http };
-        let served = |name: &&str| ServedService {
+        let served = |name: &&str| WorkloadService {
             name: name.parse().unwrap(),
             ports: PortSet::try_from(vec![port]).unwrap(),
             health: Health::Healthy,
         };
-        Row {
+        WorkloadRow {
             workload: WorkloadId(workload),
             identity: "spiffe://iad.mesh/ns/shop/sa/payments".parse().unwrap(),
             services: services.iter().map(served).collect(),
@@ -315,12 +317,12 @@ pub(crate) mod tests {
     fn each_limit_has_its_reason() {
         let good = row(1, &["a.b", "c.d"]);
         assert_eq!(good.check(), Ok(()));
-        let spoil = |f: fn(&mut Row)| {
+        let spoil = |f: fn(&mut WorkloadRow)| {
             let mut row = good.clone();
             f(&mut row);
             row.check().unwrap_err().reason()
         };
-        let many = |row: &mut Row| {
+        let many = |row: &mut WorkloadRow| {
             let service = row.services[0].clone();
             row.services = vec![service; 65];
         };
@@ -341,23 +343,23 @@ pub(crate) mod tests {
         for i in 0..64 {
             let name = format!("{}{i}.{}", "s".repeat(60), "n".repeat(63)).parse().unwrap();
             let ports = PortSet::try_from(ports.clone()).unwrap();
-            large.services.push(ServedService { name, ports, health: Health::Healthy });
+            large.services.push(WorkloadService { name, ports, health: Health::Healthy });
         }
         assert_eq!(large.check().unwrap_err().reason(), "row_too_large");
     }
 
     /// A row that is as large as a row may be.
-    pub(crate) fn largest(workload: u64) -> Row {
-        let room = |row: &Row| Row::MAX_ENCODED - row.encoded_len();
+    pub(crate) fn largest(workload: u64) -> WorkloadRow {
+        let room = |row: &WorkloadRow| WorkloadRow::MAX_ENCODED - row.encoded_len();
         let locality = Locality { region: String::new(), zone: String::new() };
-        let mut large = Row { release: String::new(), locality, ..row(workload, &[]) };
+        let mut large = WorkloadRow { release: String::new(), locality, ..row(workload, &[]) };
         let port = |port| ServicePort { port, protocol: Protocol::Grpc };
         let ports = PortSet::try_from((1..=25).map(port).collect::<Vec<_>>()).unwrap();
-        while room(&large) > Row::MAX_RELEASE + 2 * Locality::MAX_LEN {
+        while room(&large) > WorkloadRow::MAX_RELEASE + 2 * Locality::MAX_LEN {
             let name = format!("{}{:02}.n", "s".repeat(40), large.services.len()).parse().unwrap();
-            large.services.push(ServedService { name, ports: ports.clone(), health: Health::Healthy });
+            large.services.push(WorkloadService { name, ports: ports.clone(), health: Health::Healthy });
         }
-        large.release = "r".repeat(room(&large).min(Row::MAX_RELEASE));
+        large.release = "r".repeat(room(&large).min(WorkloadRow::MAX_RELEASE));
         large.locality.region = "r".repeat(room(&large).min(Locality::MAX_LEN));
         large.locality.zone = "z".repeat(room(&large));
         large
@@ -366,11 +368,11 @@ pub(crate) mod tests {
     #[test]
     fn a_row_that_is_as_large_as_may_be_stays_good_while_its_workload_renews() {
         let mut row = largest(1);
-        assert_eq!(row.encoded_len(), Row::MAX_ENCODED);
+        assert_eq!(row.encoded_len(), WorkloadRow::MAX_ENCODED);
         for key in 1..=5 {
             row.renew([key; 32]);
-            assert_eq!((row.check(), row.encoded_len()), (Ok(()), Row::MAX_ENCODED));
+            assert_eq!((row.check(), row.encoded_len()), (Ok(()), WorkloadRow::MAX_ENCODED));
         }
-        assert_eq!(row.svid_keys().count(), 1 + Row::MAX_OLDER_KEYS);
+        assert_eq!(row.svid_keys().count(), 1 + WorkloadRow::MAX_OLDER_KEYS);
     }
 }

@@ -5,7 +5,9 @@
 mod counting;
 
 use causeway_model::{Health, Locality, NodeId, PortSet, Protocol, ServicePort, WorkloadId};
-use causeway_presence::{Incarnation, Message, Presence, PresenceConfig, Row, RowChange, ServedService};
+use causeway_presence::{
+    Incarnation, PresenceConfig, PresenceMessage, PresenceTracker, RowChange, WorkloadRow, WorkloadService,
+};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -14,15 +16,15 @@ const WORKLOADS: u64 = 100_000;
 const MOST: usize = 600;
 
 /// A row whose names are its own, as decoding makes it. Ids are random, so they come in no order.
-fn row(number: u64) -> Row {
+fn row(number: u64) -> WorkloadRow {
     let port = ServicePort { port: 80, protocol: Protocol::Http };
-    let served = ServedService {
+    let served = WorkloadService {
         name: format!("payments.shop{}", number % 100).parse().unwrap(),
         ports: PortSet::try_from(vec![port]).unwrap(),
         health: Health::Healthy,
     };
     let id = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    Row {
+    WorkloadRow {
         workload: WorkloadId(id ^ (id >> 29)),
         identity: format!("spiffe://iad.mesh/ns/shop{}/sa/payments", number % 100).parse().unwrap(),
         services: vec![served],
@@ -40,14 +42,15 @@ fn row(number: u64) -> Row {
 #[test]
 fn a_row_of_a_sibling_takes_a_few_hundred_bytes() {
     let (start, sibling, incarnation) = (Instant::now(), NodeId(2), Incarnation(1));
-    let mut core = Presence::new(NodeId(1), Incarnation(1), PresenceConfig::default(), start);
+    let mut core = PresenceTracker::new(NodeId(1), Incarnation(1), PresenceConfig::default(), start);
     core.handle_peer_up(start, sibling);
     let before = counting::live();
-    let rows = Message::MAX_ROWS as u64;
-    for from in (0..WORKLOADS).step_by(Message::MAX_ROWS) {
+    let rows = PresenceMessage::MAX_ROWS as u64;
+    for from in (0..WORKLOADS).step_by(PresenceMessage::MAX_ROWS) {
         let to = WORKLOADS.min(from + rows);
         let changes = (from + 1..=to).map(|number| RowChange::Up(Arc::new(row(number)))).collect();
-        core.handle_message(start, sibling, Message::Deltas { incarnation, from, to, changes }).unwrap();
+        core.handle_message(start, sibling, PresenceMessage::Deltas { incarnation, from, to, changes })
+            .unwrap();
         while core.poll_event().is_some() {}
     }
     assert_eq!(core.workload_count() as u64, WORKLOADS);

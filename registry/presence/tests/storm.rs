@@ -5,7 +5,8 @@
 
 use causeway_model::{Health, Locality, NodeId, PortSet, Protocol, ServiceName, ServicePort, WorkloadId};
 use causeway_presence::{
-    Event, Incarnation, Message, Presence, PresenceConfig, Row, RowChange, ServedService,
+    Incarnation, PresenceConfig, PresenceEvent, PresenceMessage, PresenceTracker, RowChange, WorkloadRow,
+    WorkloadService,
 };
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -34,7 +35,7 @@ struct Tally {
 }
 
 struct Gateway {
-    core: Presence,
+    core: PresenceTracker,
     alive: bool,
     tally: Tally,
 }
@@ -42,7 +43,7 @@ struct Gateway {
 struct World {
     now: Instant,
     gateways: Vec<Gateway>,
-    wire: VecDeque<(Instant, usize, NodeId, Message)>,
+    wire: VecDeque<(Instant, usize, NodeId, PresenceMessage)>,
     /// At which gateway each workload is.
     homes: Vec<usize>,
 }
@@ -55,14 +56,14 @@ fn index(number: u64) -> usize {
     usize::try_from(number).unwrap()
 }
 
-fn row(number: u64, weight: u16) -> Row {
+fn row(number: u64, weight: u16) -> WorkloadRow {
     let port = ServicePort { port: 80, protocol: Protocol::Http };
-    let served = ServedService {
+    let served = WorkloadService {
         name: format!("s{}.shop", number / EACH).parse().unwrap(),
         ports: PortSet::try_from(vec![port]).unwrap(),
         health: Health::Healthy,
     };
-    Row {
+    WorkloadRow {
         workload: WorkloadId(number),
         identity: "spiffe://iad.mesh/ns/shop/sa/payments".parse().unwrap(),
         services: vec![served],
@@ -78,10 +79,12 @@ fn row(number: u64, weight: u16) -> Row {
 }
 
 /// An upper bound of a message's size, in bytes.
-fn size(message: &Message) -> usize {
+fn size(message: &PresenceMessage) -> usize {
     match message {
-        Message::Deltas { changes, .. } => changes.iter().map(change_size).sum::<usize>() + 40,
-        Message::Snapshot { rows, .. } => rows.iter().map(|row| row.encoded_len()).sum::<usize>() + 40,
+        PresenceMessage::Deltas { changes, .. } => changes.iter().map(change_size).sum::<usize>() + 40,
+        PresenceMessage::Snapshot { rows, .. } => {
+            rows.iter().map(|row| row.encoded_len()).sum::<usize>() + 40
+        }
         _ => 60,
     }
 }
@@ -96,7 +99,7 @@ fn change_size(change: &RowChange) -> usize {
 impl World {
     fn new() -> Self {
         let now = Instant::now();
-        let core = |index| Presence::new(node(index), Incarnation(1), PresenceConfig::default(), now);
+        let core = |index| PresenceTracker::new(node(index), Incarnation(1), PresenceConfig::default(), now);
         let gateway = |index| Gateway { core: core(index), alive: true, tally: Tally::default() };
         let homes = (0..ALL).map(|number| if number < LOST { DEAD } else { 1 + index(number % 2) });
         let mut world = Self {
@@ -112,7 +115,7 @@ impl World {
     }
 
     /// One input of a gateway, and what it leads to.
-    fn with(&mut self, at: usize, input: impl FnOnce(&mut Presence, Instant)) {
+    fn with(&mut self, at: usize, input: impl FnOnce(&mut PresenceTracker, Instant)) {
         let gateway = &mut self.gateways[at];
         if !gateway.alive {
             return;
@@ -129,10 +132,10 @@ impl World {
         }
         while let Some(event) = gateway.core.poll_event() {
             match event {
-                Event::Up(_) => gateway.tally.up += 1,
-                Event::Changed(_) => gateway.tally.changed += 1,
-                Event::Gone(_) => gateway.tally.gone += 1,
-                Event::ServiceChanged(_) => gateway.tally.services += 1,
+                PresenceEvent::Up(_) => gateway.tally.up += 1,
+                PresenceEvent::Changed(_) => gateway.tally.changed += 1,
+                PresenceEvent::Gone(_) => gateway.tally.gone += 1,
+                PresenceEvent::ServiceChanged(_) => gateway.tally.services += 1,
             }
         }
     }

@@ -10,12 +10,12 @@
 
 use crate::config::StoreConfig;
 use crate::disk::{self, put, unencodable};
-use crate::envelope::{EnvelopeError, Kind, seal, seal_catalog, unseal};
-use crate::format::{Ballot, EntryId, SnapshotHead};
-use crate::member::{DiskId, Member};
-use crate::raft::{Membership, SnapshotMeta, StoredMembership};
+use crate::format::{EntryId, SnapshotHeader, StoredVote};
+use crate::member::{DiskId, RaftMember};
+use crate::raft::{RaftMembership, SnapshotMeta, StoredMembership};
+use crate::record::{RecordError, RecordKind, decode_record, encode_catalog, encode_record};
 use crate::registry::Registry;
-use crate::{StoreError, disk::Fault};
+use crate::{StoreError, disk::DatabaseError};
 use causeway_catalog::Catalog;
 use causeway_model::{ClusterId, ClusterName, NodeId, Revision, TrustDomain};
 use redb::WriteTransaction;
@@ -28,7 +28,7 @@ const MAGIC: &[u8; 16] = b"CAUSEWAY-BACKUP\n";
 /// that no revision is given out a second time.
 pub const REVISION_GAP: u64 = 1_000_000;
 /// More revisions than a cluster gives out in a second.
-const REVISIONS_A_SECOND: u64 = 1_000;
+const REVISIONS_PER_SECOND: u64 = 1_000;
 
 /// Why a file cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -75,13 +75,11 @@ impl BackupError {
         }
     }
 
-    fn of(kind: Kind, error: &EnvelopeError, found: usize) -> Self {
+    fn from_envelope(kind: RecordKind, error: &RecordError, found: usize) -> Self {
         match *error {
-            EnvelopeError::Short(_) => Self::Truncated { found },
-            EnvelopeError::Length { announced, found: there } if there < announced => {
-                Self::Truncated { found }
-            }
-            EnvelopeError::Version { found, known } => Self::Newer { what: kind.name(), found, known },
+            RecordError::Short(_) => Self::Truncated { found },
+            RecordError::Length { announced, found: there } if there < announced => Self::Truncated { found },
+            RecordError::Version { found, known } => Self::Newer { what: kind.name(), found, known },
             _ => Self::Damaged { cause: error.to_string() },
         }
     }
@@ -89,7 +87,7 @@ impl BackupError {
 
 /// What is told of a backup before its catalog is read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Head {
+struct BackupRecord {
     created_at: u64,
     cluster: ClusterName,
     id: ClusterId,
@@ -101,7 +99,7 @@ struct Head {
 
 /// A backup that was read and is whole.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Backup {
+pub struct RegistryBackup {
     /// When it was taken, in seconds since the Unix epoch.
     pub created_at: u64,
     /// Of which cluster.
@@ -128,21 +126,21 @@ impl Registry {
         let facts = &catalog.cluster().ok_or(StoreError::NotInitialised)?.facts;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         let unencodable = |error: causeway_wire::CodecError| StoreError::Config { cause: error.to_string() };
-        let head = Head {
+        let head = BackupRecord {
             created_at: now,
             cluster: facts.name.clone(),
             id: facts.id,
             trust_domain: facts.trust_domain.clone(),
             revision: catalog.revision(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
-            catalog: seal_catalog(&catalog).map_err(unencodable)?,
+            catalog: encode_catalog(&catalog).map_err(unencodable)?,
         };
-        let record = seal(Kind::Backup, &head).map_err(unencodable)?;
+        let record = encode_record(RecordKind::Backup, &head).map_err(unencodable)?;
         Ok([&MAGIC[..], &record].concat())
     }
 }
 
-impl Backup {
+impl RegistryBackup {
     /// Reads a backup and checks all of it.
     ///
     /// # Errors
@@ -152,10 +150,10 @@ impl Backup {
             return Err(BackupError::Truncated { found: bytes.len() });
         }
         let record = bytes.strip_prefix(MAGIC).ok_or(BackupError::NotABackup)?;
-        let head: Head = unseal(Kind::Backup, record)
-            .map_err(|error| BackupError::of(Kind::Backup, &error, bytes.len()))?;
-        let catalog: Catalog = unseal(Kind::Snapshot, &head.catalog)
-            .map_err(|error| BackupError::of(Kind::Snapshot, &error, bytes.len()))?;
+        let head: BackupRecord = decode_record(RecordKind::Backup, record)
+            .map_err(|error| BackupError::from_envelope(RecordKind::Backup, &error, bytes.len()))?;
+        let catalog: Catalog = decode_record(RecordKind::Snapshot, &head.catalog)
+            .map_err(|error| BackupError::from_envelope(RecordKind::Snapshot, &error, bytes.len()))?;
         let same = catalog.revision() == head.revision
             && catalog.cluster().is_some_and(|cluster| cluster.facts.name == head.cluster);
         if !same {
@@ -187,33 +185,40 @@ impl Backup {
 #[allow(clippy::needless_pass_by_value, reason = "what was restored is not to be restored again")]
 pub fn restore(
     config: &StoreConfig,
-    backup: Backup,
+    backup: RegistryBackup,
     mut catalog: Catalog,
     now: u64,
 ) -> Result<Revision, StoreError> {
-    config.raft()?;
-    let age = now.saturating_sub(backup.created_at).saturating_mul(REVISIONS_A_SECOND);
+    config.raft_config()?;
+    let age = now.saturating_sub(backup.created_at).saturating_mul(REVISIONS_PER_SECOND);
     let newest = backup.revision.0.max(catalog.revision().0);
     let at = Revision(newest.saturating_add(REVISION_GAP).saturating_add(age));
     catalog.rebase(at);
-    disk::make(&config.dir, config.node, |transaction, disk| fill(transaction, config.node, disk, &catalog))?;
+    disk::create(&config.dir, config.node, |transaction, disk| {
+        write_restored_state(transaction, config.node, disk, &catalog)
+    })?;
     Ok(at)
 }
 
 /// As if the node had been alone and taken a snapshot at the catalog's revision.
-fn fill(transaction: &WriteTransaction, node: NodeId, disk: DiskId, catalog: &Catalog) -> Result<(), Fault> {
+fn write_restored_state(
+    transaction: &WriteTransaction,
+    node: NodeId,
+    disk: DiskId,
+    catalog: &Catalog,
+) -> Result<(), DatabaseError> {
     let last = EntryId { term: 1, node: node.0, index: catalog.revision().0 };
     let voters = vec![BTreeSet::from([node.0])];
-    let members = Membership::new(voters, BTreeMap::from([(node.0, Member { disk: Some(disk) })]));
+    let members = RaftMembership::new(voters, BTreeMap::from([(node.0, RaftMember { disk: Some(disk) })]));
     let meta = SnapshotMeta {
         last_log_id: Some(last.into()),
         last_membership: StoredMembership::new(Some(last.into()), members),
         snapshot_id: format!("restored-{}", last.index),
     };
-    put(transaction, Kind::Vote, &Ballot { term: 1, node: node.0, committed: false })?;
-    put(transaction, Kind::Purged, &last)?;
-    put(transaction, Kind::SnapshotMeta, &SnapshotHead::from(&meta))?;
-    let record = seal_catalog(catalog).map_err(|error| unencodable(Kind::Snapshot, &error))?;
-    transaction.open_table(disk::STATE)?.insert(Kind::Snapshot.name(), record.as_slice())?;
+    put(transaction, RecordKind::Vote, &StoredVote { term: 1, node: node.0, committed: false })?;
+    put(transaction, RecordKind::Purged, &last)?;
+    put(transaction, RecordKind::SnapshotMeta, &SnapshotHeader::from(&meta))?;
+    let record = encode_catalog(catalog).map_err(|error| unencodable(RecordKind::Snapshot, &error))?;
+    transaction.open_table(disk::STATE)?.insert(RecordKind::Snapshot.name(), record.as_slice())?;
     Ok(())
 }

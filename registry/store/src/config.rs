@@ -34,7 +34,7 @@ impl Default for RaftTiming {
 
 impl RaftTiming {
     /// How long an election takes at the worst in a group that has a majority: after that it is said to have no leader.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn leaderless_timeout(&self) -> Duration {
         // the lease, the wait of each voter, and once more when the first to stand had not the newest log
         self.election_max * 3 + self.heartbeat * 2
     }
@@ -71,7 +71,7 @@ impl StoreConfig {
         }
     }
 
-    pub(crate) fn raft(&self) -> Result<Config, StoreError> {
+    pub(crate) fn raft_config(&self) -> Result<Config, StoreError> {
         if self.node == NodeId::ANY {
             return Err(StoreError::Config {
                 cause: "node id 0 stands for any gateway: give this one its own".into(),

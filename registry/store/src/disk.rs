@@ -5,13 +5,13 @@ mod check;
 mod file;
 mod overlay;
 
-pub(crate) use check::Found;
+pub(crate) use check::DatabaseContents;
 pub(crate) use file::path_in;
 
 use crate::StoreError;
-use crate::envelope::{EnvelopeError, Kind, seal, unseal};
 use crate::format::LogEntry;
 use crate::member::DiskId;
+use crate::record::{RecordError, RecordKind, decode_record, encode_record};
 use causeway_model::NodeId;
 use causeway_wire::CodecError;
 use redb::{Database, Durability, ReadTransaction, ReadableDatabase, TableDefinition, WriteTransaction};
@@ -27,28 +27,28 @@ pub(crate) const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("lo
 /// One record of each other kind, by its name.
 pub(crate) const STATE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("state");
 
-/// What went wrong inside a transaction. [`Disk`] adds the file.
+/// What went wrong inside a transaction. [`RegistryDisk`] adds the file.
 #[derive(Debug)]
-pub(crate) enum Fault {
+pub(crate) enum DatabaseError {
     Database(redb::Error),
     Damaged { what: String, cause: String },
     Newer { what: String, found: u16, known: u16 },
 }
 
-impl Fault {
+impl DatabaseError {
     pub(crate) fn damaged(what: impl Into<String>, cause: impl Into<String>) -> Self {
         Self::Damaged { what: what.into(), cause: cause.into() }
     }
 
-    pub(crate) fn record(what: impl Into<String>, error: &EnvelopeError) -> Self {
+    pub(crate) fn record(what: impl Into<String>, error: &RecordError) -> Self {
         match *error {
-            EnvelopeError::Version { found, known } => Self::Newer { what: what.into(), found, known },
+            RecordError::Version { found, known } => Self::Newer { what: what.into(), found, known },
             _ => Self::damaged(what, error.to_string()),
         }
     }
 }
 
-impl<E: Into<redb::Error>> From<E> for Fault {
+impl<E: Into<redb::Error>> From<E> for DatabaseError {
     fn from(error: E) -> Self {
         Self::Database(error.into())
     }
@@ -56,7 +56,7 @@ impl<E: Into<redb::Error>> From<E> for Fault {
 
 /// The open database of one node. Its operations run on the blocking pool, one write at a time.
 #[derive(Debug)]
-pub(crate) struct Disk {
+pub(crate) struct RegistryDisk {
     path: PathBuf,
     id: DiskId,
     /// `None` once it is closed.
@@ -65,39 +65,39 @@ pub(crate) struct Disk {
 }
 
 /// Makes the database of `node` in `dir`, which has none, and fills it. Blocks.
-pub(crate) fn make(
+pub(crate) fn create(
     dir: &Path,
     node: NodeId,
-    fill: impl FnOnce(&WriteTransaction, DiskId) -> Result<(), Fault>,
+    fill: impl FnOnce(&WriteTransaction, DiskId) -> Result<(), DatabaseError>,
 ) -> Result<(), StoreError> {
     let path = file::path_in(dir);
-    file::refuse_link(&path)?;
+    file::refuse_symlink(&path)?;
     match path.try_exists() {
         Ok(true) => Err(StoreError::Exists { path }),
-        Ok(false) => file::make(dir, &path, node, fill),
-        Err(error) => Err(named(&path, "find", error.into())),
+        Ok(false) => file::create(dir, &path, node, fill),
+        Err(error) => Err(to_store_error(&path, "find", error.into())),
     }
 }
 
 /// Looks at every record of the database at `path` and changes nothing: how many bytes it has, what was found, and what is wrong with
 /// it. `entry` is given each entry of the log. Blocks.
-pub(crate) fn look(
+pub(crate) fn inspect(
     path: &Path,
-    entry: impl FnMut(&mut Found, LogEntry) -> Option<Fault>,
-) -> Result<(u64, Found, Vec<StoreError>), StoreError> {
-    let looked = || file::look(path, |database| check::survey(database, entry));
-    let looked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(looked));
-    let (bytes, (found, faults)) = looked.unwrap_or_else(|_| Err(panicked(path)))?;
-    Ok((bytes, found, faults.into_iter().map(|fault| named(path, "read", fault)).collect()))
+    entry: impl FnMut(&mut DatabaseContents, LogEntry) -> Option<DatabaseError>,
+) -> Result<(u64, DatabaseContents, Vec<StoreError>), StoreError> {
+    let inspected = || file::inspect(path, |database| check::scan_all(database, entry));
+    let inspected = std::panic::catch_unwind(std::panic::AssertUnwindSafe(inspected));
+    let (bytes, (found, faults)) = inspected.unwrap_or_else(|_| Err(panicked(path)))?;
+    Ok((bytes, found, faults.into_iter().map(|fault| to_store_error(path, "read", fault)).collect()))
 }
 
-impl Disk {
+impl RegistryDisk {
     /// Opens the database of `node` in `dir`, or makes it, and checks all of it.
     pub(crate) async fn open(dir: &Path, node: NodeId) -> Result<Arc<Self>, StoreError> {
         let dir = dir.to_owned();
         let path = file::path_in(&dir);
-        let opened = tokio::task::spawn_blocking(move || file::open_or_make(&dir, node)).await;
-        let (database, owner) = joined(&path, opened)?;
+        let opened = tokio::task::spawn_blocking(move || file::open_or_create(&dir, node)).await;
+        let (database, owner) = flatten_join(&path, opened)?;
         Ok(Arc::new(Self::new(path, database, owner.disk)))
     }
 
@@ -109,7 +109,7 @@ impl Disk {
     #[cfg(test)]
     pub(crate) fn on_backend(path: PathBuf, backend: impl redb::StorageBackend, node: NodeId) -> Arc<Self> {
         let database = file::builder().create_with_backend(backend).unwrap();
-        let owner = crate::member::Owner { node, disk: DiskId(7) };
+        let owner = crate::member::DatabaseOwner { node, disk: DiskId(7) };
         file::prepare(&database, owner).unwrap();
         Arc::new(Self::new(path, database, owner.disk))
     }
@@ -143,7 +143,7 @@ impl Disk {
     /// Reads, in one consistent view.
     pub(crate) async fn read<T: Send + 'static>(
         self: &Arc<Self>,
-        read: impl FnOnce(&ReadTransaction) -> Result<T, Fault> + Send + 'static,
+        read: impl FnOnce(&ReadTransaction) -> Result<T, DatabaseError> + Send + 'static,
     ) -> Result<T, StoreError> {
         self.run("read", move |database| read(&database.begin_read()?)).await
     }
@@ -151,7 +151,7 @@ impl Disk {
     /// Writes, all or nothing; on the disk when it returns.
     pub(crate) async fn write<T: Send + 'static>(
         self: &Arc<Self>,
-        write: impl FnOnce(&WriteTransaction) -> Result<T, Fault> + Send + 'static,
+        write: impl FnOnce(&WriteTransaction) -> Result<T, DatabaseError> + Send + 'static,
     ) -> Result<T, StoreError> {
         self.run("write to", move |database| {
             let mut transaction = database.begin_write()?;
@@ -163,10 +163,10 @@ impl Disk {
         .await
     }
 
-    /// Writes what need not be on the disk before the next [`Disk::write`] is.
+    /// Writes what need not be on the disk before the next [`RegistryDisk::write`] is.
     pub(crate) async fn write_lazily(
         self: &Arc<Self>,
-        write: impl FnOnce(&WriteTransaction) -> Result<(), Fault> + Send + 'static,
+        write: impl FnOnce(&WriteTransaction) -> Result<(), DatabaseError> + Send + 'static,
     ) -> Result<(), StoreError> {
         self.run("write to", move |database| {
             let mut transaction = database.begin_write()?;
@@ -181,7 +181,7 @@ impl Disk {
     async fn run<T: Send + 'static>(
         self: &Arc<Self>,
         action: &'static str,
-        work: impl FnOnce(&Database) -> Result<T, Fault> + Send + 'static,
+        work: impl FnOnce(&Database) -> Result<T, DatabaseError> + Send + 'static,
     ) -> Result<T, StoreError> {
         if let Some(error) = &*self.failure.borrow() {
             return Err(StoreError::clone(error));
@@ -190,9 +190,9 @@ impl Disk {
         let done = tokio::task::spawn_blocking(move || {
             let database = disk.database.read().unwrap_or_else(PoisonError::into_inner);
             let database = database.as_ref().ok_or_else(|| StoreError::Closed { path: disk.path.clone() })?;
-            work(database).map_err(|fault| named(&disk.path, action, fault))
+            work(database).map_err(|fault| to_store_error(&disk.path, action, fault))
         });
-        let result = joined(&self.path, done.await);
+        let result = flatten_join(&self.path, done.await);
         if let Err(error) = &result
             && !matches!(error, StoreError::Closed { .. })
         {
@@ -207,14 +207,14 @@ impl Disk {
         let closed = tokio::task::spawn_blocking(move || {
             let database = disk.database.write().unwrap_or_else(PoisonError::into_inner).take();
             let closed = database.map_or(Ok(()), Database::close);
-            closed.map_err(|error| named(&disk.path, "close", error.into()))
+            closed.map_err(|error| to_store_error(&disk.path, "close", error.into()))
         });
-        joined(&self.path, closed.await)
+        flatten_join(&self.path, closed.await)
     }
 }
 
 /// The result of work on the blocking pool. redb may panic over a file that was damaged in memory or on disk.
-fn joined<T>(
+fn flatten_join<T>(
     path: &Path,
     done: Result<Result<T, StoreError>, tokio::task::JoinError>,
 ) -> Result<T, StoreError> {
@@ -230,50 +230,54 @@ fn panicked(path: &Path) -> StoreError {
 }
 
 /// The error for `fault` while doing `action` to `path`.
-fn named(path: &Path, action: &'static str, fault: Fault) -> StoreError {
+fn to_store_error(path: &Path, action: &'static str, fault: DatabaseError) -> StoreError {
     let path = path.to_owned();
     let corrupt = |cause: String| StoreError::Corrupt { path: path.clone(), what: "pages".to_owned(), cause };
     match fault {
-        Fault::Damaged { what, cause } => StoreError::Corrupt { path, what, cause },
-        Fault::Newer { what, found, known } => StoreError::Newer { path, what, found, known },
-        Fault::Database(redb::Error::DatabaseAlreadyOpen | redb::Error::LockProtocolMismatch) => {
+        DatabaseError::Damaged { what, cause } => StoreError::Corrupt { path, what, cause },
+        DatabaseError::Newer { what, found, known } => StoreError::Newer { path, what, found, known },
+        DatabaseError::Database(redb::Error::DatabaseAlreadyOpen | redb::Error::LockProtocolMismatch) => {
             StoreError::Locked { path }
         }
         // the kind that redb gives a file that is not a database
-        Fault::Database(redb::Error::Io(error)) if error.kind() == ErrorKind::InvalidData => {
+        DatabaseError::Database(redb::Error::Io(error)) if error.kind() == ErrorKind::InvalidData => {
             corrupt(error.to_string())
         }
-        Fault::Database(redb::Error::Io(error)) if error.kind() == ErrorKind::UnexpectedEof => {
+        DatabaseError::Database(redb::Error::Io(error)) if error.kind() == ErrorKind::UnexpectedEof => {
             corrupt("the file ends too soon".to_owned())
         }
-        Fault::Database(redb::Error::Io(error)) => {
+        DatabaseError::Database(redb::Error::Io(error)) => {
             StoreError::Disk { action, path, cause: error.to_string() }
         }
-        Fault::Database(redb::Error::PreviousIo) => {
+        DatabaseError::Database(redb::Error::PreviousIo) => {
             StoreError::Disk { action, path, cause: "an earlier write failed".to_owned() }
         }
-        Fault::Database(redb::Error::DatabaseClosed) => StoreError::Closed { path },
-        Fault::Database(error) => corrupt(error.to_string()),
+        DatabaseError::Database(redb::Error::DatabaseClosed) => StoreError::Closed { path },
+        DatabaseError::Database(error) => corrupt(error.to_string()),
     }
 }
 
 /// The record of `kind` among the state, if it was ever written.
 pub(crate) fn get<T: DeserializeOwned>(
     state: &impl redb::ReadableTable<&'static str, &'static [u8]>,
-    kind: Kind,
-) -> Result<Option<T>, Fault> {
+    kind: RecordKind,
+) -> Result<Option<T>, DatabaseError> {
     let Some(record) = state.get(kind.name())? else { return Ok(None) };
-    unseal(kind, record.value()).map(Some).map_err(|error| Fault::record(kind.name(), &error))
+    decode_record(kind, record.value()).map(Some).map_err(|error| DatabaseError::record(kind.name(), &error))
 }
 
 /// Writes the record of `kind`.
-pub(crate) fn put<T: Serialize>(transaction: &WriteTransaction, kind: Kind, value: &T) -> Result<(), Fault> {
-    let record = seal(kind, value).map_err(|error| unencodable(kind, &error))?;
+pub(crate) fn put<T: Serialize>(
+    transaction: &WriteTransaction,
+    kind: RecordKind,
+    value: &T,
+) -> Result<(), DatabaseError> {
+    let record = encode_record(kind, value).map_err(|error| unencodable(kind, &error))?;
     transaction.open_table(STATE)?.insert(kind.name(), record.as_slice())?;
     Ok(())
 }
 
 /// A value that has no encoding: a bug, reported as damage so that nothing goes on from it.
-pub(crate) fn unencodable(kind: Kind, error: &CodecError) -> Fault {
-    Fault::damaged(kind.name(), error.to_string())
+pub(crate) fn unencodable(kind: RecordKind, error: &CodecError) -> DatabaseError {
+    DatabaseError::damaged(kind.name(), error.to_string())
 }

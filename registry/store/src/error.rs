@@ -4,21 +4,21 @@ use causeway_model::NodeId;
 use std::path::PathBuf;
 
 /// What to do about a damaged database.
-const DAMAGED: &str = "check the disk, move the file away and let this gateway join again, or, if it is the only voter, restore a backup";
+const DAMAGED_ADVICE: &str = "check the disk, move the file away and let this gateway join again, or, if it is the only voter, restore a backup";
 /// What is wrong with a symbolic link, and what to do about it.
-const LINK: &str = "is a symbolic link, which is not followed: find out who made it, and remove it";
+const SYMLINK_ADVICE: &str = "is a symbolic link, which is not followed: find out who made it, and remove it";
 /// What to do about a disk that refuses.
-const REFUSED: &str = "see to the disk (space, permissions, health), then restart this gateway";
+const DISK_ADVICE: &str = "see to the disk (space, permissions, health), then restart this gateway";
 /// What to do about a database that is gone.
-const GONE: &str = "put the lost file back, or remove the gateway (`causeway gateways remove NODE` at another one) and let it join again";
+const MISSING_ADVICE: &str = "put the lost file back, or remove the gateway (`causeway gateways remove NODE` at another one) and let it join again";
 /// What to do about a database of a later release.
-const NEWER: &str = "run the release that wrote it, or a later one";
+const NEWER_ADVICE: &str = "run the release that wrote it, or a later one";
 
 /// Why the registry's database cannot be used. Every message names the file, the cause and a way out.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// The operating system refused to read or write.
-    #[error("cannot {action} {}: {cause}; {REFUSED}", path.display())]
+    #[error("cannot {action} {}: {cause}; {DISK_ADVICE}", path.display())]
     Disk {
         /// What was tried.
         action: &'static str,
@@ -28,13 +28,13 @@ pub enum StoreError {
         cause: String,
     },
     /// A symbolic link has the file's name: whoever made it could have any file of this user overwritten.
-    #[error("{} {LINK}", path.display())]
+    #[error("{} {SYMLINK_ADVICE}", path.display())]
     Link {
         /// The link.
         path: PathBuf,
     },
     /// The file is not what this node wrote.
-    #[error("{} is damaged, in its {what}: {cause}; {DAMAGED}", path.display())]
+    #[error("{} is damaged, in its {what}: {cause}; {DAMAGED_ADVICE}", path.display())]
     Corrupt {
         /// The file.
         path: PathBuf,
@@ -50,7 +50,7 @@ pub enum StoreError {
         path: PathBuf,
     },
     /// There is no file where one is looked for.
-    #[error("{} is missing: {GONE}", path.display())]
+    #[error("{} is missing: {MISSING_ADVICE}", path.display())]
     Missing {
         /// Where it should be.
         path: PathBuf,
@@ -66,7 +66,7 @@ pub enum StoreError {
         expected: NodeId,
     },
     /// The file was written by a later release.
-    #[error("{}: its {what} has version {found} and this release knows {known}: {NEWER}", path.display())]
+    #[error("{}: its {what} has version {found} and this release knows {known}: {NEWER_ADVICE}", path.display())]
     Newer {
         /// The file.
         path: PathBuf,
@@ -128,12 +128,12 @@ impl StoreError {
     }
 
     /// The way out that the message ends with; empty for an error that has none of its own.
-    pub fn way_out(&self) -> &'static str {
+    pub fn advice(&self) -> &'static str {
         match self {
-            Self::Disk { .. } => REFUSED,
-            Self::Corrupt { .. } => DAMAGED,
-            Self::Missing { .. } => GONE,
-            Self::Newer { .. } => NEWER,
+            Self::Disk { .. } => DISK_ADVICE,
+            Self::Corrupt { .. } => DAMAGED_ADVICE,
+            Self::Missing { .. } => MISSING_ADVICE,
+            Self::Newer { .. } => NEWER_ADVICE,
             _ => "",
         }
     }

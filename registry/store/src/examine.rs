@@ -3,11 +3,11 @@
 //! redb opens no file without writing to it, so it is given the file with a layer over it, in memory, which takes what it writes. No
 //! lock is taken. A gateway that has the file, or comes to have it meanwhile, is told of instead: then the pages are on the move.
 
-use crate::disk::{self, Fault, Found};
-use crate::envelope::Kind;
+use crate::disk::{self, DatabaseContents, DatabaseError};
 use crate::format::LogEntry;
-use crate::raft::{Entry, EntryPayload, Membership, SnapshotMeta};
-use crate::{Backup, StoreError};
+use crate::raft::{EntryPayload, RaftEntry, RaftMembership, SnapshotMeta};
+use crate::record::RecordKind;
+use crate::{RegistryBackup, StoreError};
 use causeway_catalog::{Catalog, Command, Refusal};
 use causeway_model::{ClusterName, NodeId, Revision};
 use std::fmt;
@@ -16,7 +16,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// What a database holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
+pub struct DatabaseReport {
     /// The file.
     pub path: PathBuf,
     /// Its size in bytes.
@@ -54,8 +54,8 @@ pub struct Report {
 /// Examines the database in `dir`, the registry's directory: every page, every record and how they fit together; and replays the log
 /// onto the snapshot. Of what the state machine made of the log there is the audit in the snapshot, which has to agree with those
 /// entries that it covers. Blocks, and takes as long as reading the file.
-pub fn examine(dir: &Path) -> Report {
-    examined(dir).0
+pub fn examine(dir: &Path) -> DatabaseReport {
+    examine_with_catalog(dir).0
 }
 
 /// What the registry in `dir` held, for a cluster that lost the majority of its voters: the snapshot with every later command of the log,
@@ -63,14 +63,14 @@ pub fn examine(dir: &Path) -> Report {
 ///
 /// # Errors
 /// The first thing that is wrong with the database, or it is of no cluster yet.
-pub fn salvage(dir: &Path) -> Result<Backup, StoreError> {
-    let (report, catalog) = replayed(dir, Commands::All);
+pub fn salvage(dir: &Path) -> Result<RegistryBackup, StoreError> {
+    let (report, catalog) = replay_database(dir, ReplayScope::All);
     if let Some(fault) = report.faults.into_iter().next() {
         return Err(fault);
     }
     let catalog = catalog.ok_or(StoreError::NotInitialised)?;
     let facts = catalog.cluster().ok_or(StoreError::NotInitialised)?.facts.clone();
-    Ok(Backup {
+    Ok(RegistryBackup {
         created_at: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs()),
         cluster: facts.name,
         id: facts.id,
@@ -83,25 +83,26 @@ pub fn salvage(dir: &Path) -> Result<Backup, StoreError> {
 
 /// Which commands of the log are applied.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Commands {
+enum ReplayScope {
     /// Those that are known to be committed.
     Committed,
     All,
 }
 
 /// The report, and the catalog that the replay came to.
-pub(crate) fn examined(dir: &Path) -> (Report, Option<Catalog>) {
-    replayed(dir, Commands::Committed)
+pub(crate) fn examine_with_catalog(dir: &Path) -> (DatabaseReport, Option<Catalog>) {
+    replay_database(dir, ReplayScope::Committed)
 }
 
-fn replayed(dir: &Path, commands: Commands) -> (Report, Option<Catalog>) {
-    let mut report = Report { path: disk::path_in(dir), ..Report::default() };
+fn replay_database(dir: &Path, scope: ReplayScope) -> (DatabaseReport, Option<Catalog>) {
+    let mut report = DatabaseReport { path: disk::path_in(dir), ..DatabaseReport::default() };
     let mut members = None;
-    let looked = disk::look(&report.path, |found, entry| look_at(found, entry, &mut members, commands));
-    match looked {
+    let inspected =
+        disk::inspect(&report.path, |found, entry| visit_entry(found, entry, &mut members, scope));
+    match inspected {
         Ok((bytes, found, faults)) => {
             (report.bytes, report.faults) = (bytes, faults);
-            report.take(&found, members);
+            report.fill_from(&found, members);
             (report, found.catalog)
         }
         Err(error) => {
@@ -113,13 +114,13 @@ fn replayed(dir: &Path, commands: Commands) -> (Report, Option<Catalog>) {
 }
 
 /// Applies an entry, or compares it with what came of it.
-fn look_at(
-    found: &mut Found,
+fn visit_entry(
+    found: &mut DatabaseContents,
     entry: LogEntry,
-    members: &mut Option<Membership>,
-    commands: Commands,
-) -> Option<Fault> {
-    let entry = Entry::from(entry);
+    members: &mut Option<RaftMembership>,
+    scope: ReplayScope,
+) -> Option<DatabaseError> {
+    let entry = RaftEntry::from(entry);
     let index = entry.log_id.index;
     match entry.payload {
         EntryPayload::Blank => None,
@@ -127,19 +128,19 @@ fn look_at(
             *members = Some(membership);
             None
         }
-        EntryPayload::Normal(command) if found.covered().is_some_and(|covered| index <= covered) => {
-            compare(found, index, &command)
+        EntryPayload::Normal(command) if found.snapshot_index().is_some_and(|covered| index <= covered) => {
+            check_against_audit(found, index, &command)
         }
         EntryPayload::Normal(command) => {
             let known = found.committed.is_some_and(|committed| index <= committed.index);
-            let known = known || commands == Commands::All || votes_alone(found, members.as_ref());
+            let known = known || scope == ReplayScope::All || is_sole_voter(found, members.as_ref());
             known.then(|| replay(found, index, &command)).flatten()
         }
     }
 }
 
 /// The audit of the snapshot names the command, if it goes back that far.
-fn compare(found: &Found, index: u64, command: &Command) -> Option<Fault> {
+fn check_against_audit(found: &DatabaseContents, index: u64, command: &Command) -> Option<DatabaseError> {
     let catalog = found.catalog.as_ref()?;
     let mut audit = catalog.audit().skip_while(|entry| entry.revision.0 < index);
     catalog.audit().next().filter(|oldest| oldest.revision.0 <= index)?;
@@ -152,25 +153,25 @@ fn compare(found: &Found, index: u64, command: &Command) -> Option<Fault> {
         return None;
     }
     let cause = format!("it does not know of log entry {index}, {}", body.name());
-    Some(Fault::damaged(Kind::Snapshot.name(), cause))
+    Some(DatabaseError::damaged(RecordKind::Snapshot.name(), cause))
 }
 
 /// Whether the log of this node is the group's: then all that is in it is committed, whatever the mark says, which is written late.
-fn votes_alone(found: &Found, newest: Option<&Membership>) -> bool {
+fn is_sole_voter(found: &DatabaseContents, newest: Option<&RaftMembership>) -> bool {
     let Some(owner) = found.owner else { return false };
-    let alone = |members: &Membership| members.voter_ids().eq([owner.node.0]);
+    let alone = |members: &RaftMembership| members.voter_ids().eq([owner.node.0]);
     match newest {
         Some(members) => alone(members),
-        None => of_snapshot(found).is_some_and(|members| alone(&members)),
+        None => snapshot_membership(found).is_some_and(|members| alone(&members)),
     }
 }
 
 /// The group as the snapshot has it.
-fn of_snapshot(found: &Found) -> Option<Membership> {
+fn snapshot_membership(found: &DatabaseContents) -> Option<RaftMembership> {
     Some(SnapshotMeta::from(found.head.clone()?).last_membership.membership().clone())
 }
 
-fn replay(found: &mut Found, index: u64, command: &Command) -> Option<Fault> {
+fn replay(found: &mut DatabaseContents, index: u64, command: &Command) -> Option<DatabaseError> {
     // a snapshot that cannot be read is no ground to build on
     if found.head.is_some() && found.catalog.is_none() {
         return None;
@@ -179,20 +180,20 @@ fn replay(found: &mut Found, index: u64, command: &Command) -> Option<Fault> {
     match applied.outcome {
         Err(Refusal::RevisionReplayed { have, .. }) => {
             let cause = format!("the catalog is at revision {have} before it");
-            Some(Fault::damaged(format!("log entry {index}"), cause))
+            Some(DatabaseError::damaged(format!("log entry {index}"), cause))
         }
         _ => None,
     }
 }
 
-impl Report {
+impl DatabaseReport {
     /// Whether it was not looked into, because a gateway has it.
     pub fn is_in_use(&self) -> bool {
         matches!(self.faults[..], [StoreError::Locked { .. }])
     }
 
-    fn take(&mut self, found: &Found, members: Option<Membership>) {
-        let covered = found.covered();
+    fn fill_from(&mut self, found: &DatabaseContents, members: Option<RaftMembership>) {
+        let covered = found.snapshot_index();
         let index = |id: crate::format::EntryId| id.index;
         self.node = found.owner.map(|owner| owner.node);
         self.disk = found.owner.map(|owner| owner.disk.to_string());
@@ -204,21 +205,21 @@ impl Report {
         let catalog = found.catalog.as_ref();
         self.cluster = catalog.and_then(|catalog| Some(catalog.cluster()?.facts.name.clone()));
         self.revision = catalog.map_or(Revision(0), |catalog| catalog.revision());
-        if votes_alone(found, members.as_ref()) {
+        if is_sole_voter(found, members.as_ref()) {
             self.committed = self.last.max(self.committed);
         }
-        let Some(members) = members.or_else(|| of_snapshot(found)) else { return };
+        let Some(members) = members.or_else(|| snapshot_membership(found)) else { return };
         self.voters = members.voter_ids().map(NodeId).collect();
         self.learners = members.learner_ids().map(NodeId).collect();
         self.changing_voters = members.get_joint_config().len() > 1;
     }
 }
 
-fn listed(nodes: &[NodeId]) -> String {
+fn join_nodes(nodes: &[NodeId]) -> String {
     nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for DatabaseReport {
     /// What it holds, in a line; not what is wrong.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.node, &self.cluster) {
@@ -242,10 +243,10 @@ impl fmt::Display for Report {
             write!(f, "; term {term}, its vote for {node}")?;
         }
         if !self.voters.is_empty() {
-            write!(f, "; voters {}", listed(&self.voters))?;
+            write!(f, "; voters {}", join_nodes(&self.voters))?;
         }
         if !self.learners.is_empty() {
-            write!(f, "; learners {}", listed(&self.learners))?;
+            write!(f, "; learners {}", join_nodes(&self.learners))?;
         }
         if self.changing_voters {
             write!(f, "; a change of the voters is not complete")?;

@@ -1,7 +1,7 @@
 //! How Raft's values are laid out, on disk and between nodes: our own types, so that openraft may change its.
 
-use crate::member::Member;
-use crate::raft::{Entry, EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
+use crate::member::RaftMember;
+use crate::raft::{EntryPayload, LogId, RaftEntry, RaftMembership, RaftVote, SnapshotMeta, StoredMembership};
 use causeway_catalog::Command;
 use openraft::{CommittedLeaderId, LeaderId};
 use serde::{Deserialize, Serialize};
@@ -29,33 +29,33 @@ impl From<EntryId> for LogId {
 
 /// Whom a node votes for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ballot {
+pub(crate) struct StoredVote {
     pub(crate) term: u64,
     pub(crate) node: u64,
     pub(crate) committed: bool,
 }
 
-impl From<Vote> for Ballot {
-    fn from(vote: Vote) -> Self {
+impl From<RaftVote> for StoredVote {
+    fn from(vote: RaftVote) -> Self {
         Self { term: vote.leader_id.term, node: vote.leader_id.node_id, committed: vote.committed }
     }
 }
 
-impl From<Ballot> for Vote {
-    fn from(ballot: Ballot) -> Self {
+impl From<StoredVote> for RaftVote {
+    fn from(ballot: StoredVote) -> Self {
         Self { leader_id: LeaderId::new(ballot.term, ballot.node), committed: ballot.committed }
     }
 }
 
 /// Who is in the group: the sets of voters (two while they change), and everybody.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Members {
+pub(crate) struct StoredMembers {
     voters: Vec<BTreeSet<u64>>,
-    all: BTreeMap<u64, Member>,
+    all: BTreeMap<u64, RaftMember>,
 }
 
-impl From<&Membership> for Members {
-    fn from(membership: &Membership) -> Self {
+impl From<&RaftMembership> for StoredMembers {
+    fn from(membership: &RaftMembership) -> Self {
         Self {
             voters: membership.get_joint_config().clone(),
             all: membership.nodes().map(|(&node, &member)| (node, member)).collect(),
@@ -63,8 +63,8 @@ impl From<&Membership> for Members {
     }
 }
 
-impl From<Members> for Membership {
-    fn from(members: Members) -> Self {
+impl From<StoredMembers> for RaftMembership {
+    fn from(members: StoredMembers) -> Self {
         Self::new(members.voters, members.all)
     }
 }
@@ -72,39 +72,39 @@ impl From<Members> for Membership {
 /// What an entry holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::large_enum_variant, reason = "built once, encoded and dropped")]
-pub(crate) enum Content {
+pub(crate) enum LogPayload {
     /// Nothing: a leader's first entry.
     Blank,
     /// A change of intent.
     Command(Command),
     /// A change of the group.
-    Members(Members),
+    Members(StoredMembers),
 }
 
 /// One log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LogEntry {
     pub(crate) id: EntryId,
-    content: Content,
+    content: LogPayload,
 }
 
-impl From<Entry> for LogEntry {
-    fn from(entry: Entry) -> Self {
+impl From<RaftEntry> for LogEntry {
+    fn from(entry: RaftEntry) -> Self {
         let content = match entry.payload {
-            EntryPayload::Blank => Content::Blank,
-            EntryPayload::Normal(command) => Content::Command(command),
-            EntryPayload::Membership(membership) => Content::Members((&membership).into()),
+            EntryPayload::Blank => LogPayload::Blank,
+            EntryPayload::Normal(command) => LogPayload::Command(command),
+            EntryPayload::Membership(membership) => LogPayload::Members((&membership).into()),
         };
         Self { id: entry.log_id.into(), content }
     }
 }
 
-impl From<LogEntry> for Entry {
+impl From<LogEntry> for RaftEntry {
     fn from(entry: LogEntry) -> Self {
         let payload = match entry.content {
-            Content::Blank => EntryPayload::Blank,
-            Content::Command(command) => EntryPayload::Normal(command),
-            Content::Members(members) => EntryPayload::Membership(members.into()),
+            LogPayload::Blank => EntryPayload::Blank,
+            LogPayload::Command(command) => EntryPayload::Normal(command),
+            LogPayload::Members(members) => EntryPayload::Membership(members.into()),
         };
         Self { log_id: entry.id.into(), payload }
     }
@@ -112,14 +112,14 @@ impl From<LogEntry> for Entry {
 
 /// What a snapshot covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SnapshotHead {
+pub(crate) struct SnapshotHeader {
     pub(crate) last: Option<EntryId>,
     members_at: Option<EntryId>,
-    members: Members,
+    members: StoredMembers,
     name: String,
 }
 
-impl From<&SnapshotMeta> for SnapshotHead {
+impl From<&SnapshotMeta> for SnapshotHeader {
     fn from(meta: &SnapshotMeta) -> Self {
         Self {
             last: meta.last_log_id.map(Into::into),
@@ -130,8 +130,8 @@ impl From<&SnapshotMeta> for SnapshotHead {
     }
 }
 
-impl From<SnapshotHead> for SnapshotMeta {
-    fn from(head: SnapshotHead) -> Self {
+impl From<SnapshotHeader> for SnapshotMeta {
+    fn from(head: SnapshotHeader) -> Self {
         Self {
             last_log_id: head.last.map(Into::into),
             last_membership: StoredMembership::new(head.members_at.map(Into::into), head.members.into()),
@@ -143,8 +143,8 @@ impl From<SnapshotHead> for SnapshotMeta {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::envelope::{Kind, seal, unseal};
     use crate::member::DiskId;
+    use crate::record::{RecordKind, decode_record, encode_record};
 
     fn hex(bytes: &[u8]) -> String {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -153,27 +153,28 @@ mod tests {
     #[test]
     fn the_layout_of_release_0_1_is_kept() {
         let id = EntryId { term: 3, node: 7, index: 300 };
-        let blank = seal(Kind::Entry, &LogEntry { id, content: Content::Blank }).unwrap();
+        let blank = encode_record(RecordKind::Entry, &LogEntry { id, content: LogPayload::Blank }).unwrap();
         assert_eq!(
             hex(&blank),
             concat!("0001", "00000006", "d009d862531778690cef00dc2d5b7289", "0307fb2c0100")
         );
-        let ballot = seal(Kind::Vote, &Ballot { term: 3, node: 7, committed: true }).unwrap();
+        let ballot =
+            encode_record(RecordKind::Vote, &StoredVote { term: 3, node: 7, committed: true }).unwrap();
         assert_eq!(hex(&ballot), concat!("0001", "00000003", "179a5df49f3adf9ebf2707ffec2e6b70", "030701"));
-        assert_eq!(unseal::<LogEntry>(Kind::Entry, &blank).unwrap().id, id);
+        assert_eq!(decode_record::<LogEntry>(RecordKind::Entry, &blank).unwrap().id, id);
     }
 
     #[test]
     fn a_group_reads_back() {
-        let membership = Membership::new(
+        let membership = RaftMembership::new(
             vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])],
-            BTreeMap::from([(4, Member { disk: Some(DiskId(9)) })]),
+            BTreeMap::from([(4, RaftMember { disk: Some(DiskId(9)) })]),
         );
-        let entry = Entry {
+        let entry = RaftEntry {
             log_id: LogId::new(CommittedLeaderId::new(2, 1), 9),
             payload: EntryPayload::Membership(membership),
         };
-        let record = seal(Kind::Entry, &LogEntry::from(entry.clone())).unwrap();
-        assert_eq!(Entry::from(unseal::<LogEntry>(Kind::Entry, &record).unwrap()), entry);
+        let record = encode_record(RecordKind::Entry, &LogEntry::from(entry.clone())).unwrap();
+        assert_eq!(RaftEntry::from(decode_record::<LogEntry>(RecordKind::Entry, &record).unwrap()), entry);
     }
 }

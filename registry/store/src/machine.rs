@@ -4,15 +4,16 @@
 //! start.
 
 use crate::StoreError;
-use crate::disk::{Disk, Fault, STATE, get, put};
-use crate::envelope::{EnvelopeError, Kind, seal_catalog, unseal};
-use crate::format::SnapshotHead;
-use crate::log::failed;
+use crate::disk::{DatabaseError, RegistryDisk, STATE, get, put};
+use crate::format::SnapshotHeader;
+use crate::log::storage_error;
 use crate::raft::{
-    Answered, Entry, EntryPayload, LogId, Snapshot, SnapshotMeta, StorageError, StoredMembership, TypeConfig,
+    ApplyResult, EntryPayload, LogId, RaftEntry, RaftSnapshot, SnapshotMeta, StorageError, StoredMembership,
+    TypeConfig,
 };
-use crate::replica::Replica;
-use causeway_catalog::{Catalog, Event};
+use crate::record::{RecordError, RecordKind, decode_record, encode_catalog};
+use crate::replica::CatalogReplica;
+use causeway_catalog::{Catalog, CatalogEvent};
 use causeway_model::Revision;
 use openraft::storage::RaftStateMachine;
 use openraft::{ErrorSubject, ErrorVerb, OptionalSend, RaftSnapshotBuilder};
@@ -23,8 +24,8 @@ use std::sync::Arc;
 /// The catalog of this node and how far the log was applied to it.
 #[derive(Clone, Debug)]
 pub(crate) struct StateMachine {
-    disk: Arc<Disk>,
-    replica: Arc<Replica>,
+    disk: Arc<RegistryDisk>,
+    replica: Arc<CatalogReplica>,
     catalog: Arc<Catalog>,
     last_applied: Option<LogId>,
     membership: StoredMembership,
@@ -32,10 +33,16 @@ pub(crate) struct StateMachine {
 
 impl StateMachine {
     /// The state at the last snapshot.
-    pub(crate) async fn load(disk: Arc<Disk>, replica: Arc<Replica>) -> Result<Self, StoreError> {
+    pub(crate) async fn load(
+        disk: Arc<RegistryDisk>,
+        replica: Arc<CatalogReplica>,
+    ) -> Result<Self, StoreError> {
         let stored = disk.read(|transaction| {
             let state = transaction.open_table(STATE)?;
-            Ok((get::<SnapshotHead>(&state, Kind::SnapshotMeta)?, get::<Catalog>(&state, Kind::Snapshot)?))
+            Ok((
+                get::<SnapshotHeader>(&state, RecordKind::SnapshotMeta)?,
+                get::<Catalog>(&state, RecordKind::Snapshot)?,
+            ))
         });
         let (head, catalog) = stored.await?;
         let meta = head.map(SnapshotMeta::from).unwrap_or_default();
@@ -57,14 +64,18 @@ impl StateMachine {
         self.replica.replace(&self.catalog, revision(self.last_applied));
     }
 
-    fn apply_one(&mut self, entry: Entry, news: &mut Vec<(Revision, Vec<Event>)>) -> Answered {
+    fn apply_one(
+        &mut self,
+        entry: RaftEntry,
+        events: &mut Vec<(Revision, Vec<CatalogEvent>)>,
+    ) -> ApplyResult {
         self.last_applied = Some(entry.log_id);
         match entry.payload {
             EntryPayload::Blank => None,
             EntryPayload::Normal(command) => {
                 let at = Revision(entry.log_id.index);
                 let applied = Arc::make_mut(&mut self.catalog).apply(at, &command);
-                news.push((at, applied.events));
+                events.push((at, applied.events));
                 Some(applied.outcome)
             }
             EntryPayload::Membership(membership) => {
@@ -80,24 +91,24 @@ fn revision(applied: Option<LogId>) -> Revision {
 }
 
 /// The catalog in the bytes of a snapshot, which may come from another node.
-pub(crate) fn decode_snapshot(bytes: &[u8]) -> Result<Catalog, EnvelopeError> {
-    unseal(Kind::Snapshot, bytes)
+pub(crate) fn decode_snapshot(bytes: &[u8]) -> Result<Catalog, RecordError> {
+    decode_record(RecordKind::Snapshot, bytes)
 }
 
 /// Stores a snapshot, unless a newer one is there: one that is being built may be overtaken by one from the leader.
-fn store(transaction: &WriteTransaction, head: &SnapshotHead, record: &[u8]) -> Result<(), Fault> {
-    let index = |head: &SnapshotHead| head.last.map(|last| last.index);
-    let stored = get::<SnapshotHead>(&transaction.open_table(STATE)?, Kind::SnapshotMeta)?;
+fn store(transaction: &WriteTransaction, head: &SnapshotHeader, record: &[u8]) -> Result<(), DatabaseError> {
+    let index = |head: &SnapshotHeader| head.last.map(|last| last.index);
+    let stored = get::<SnapshotHeader>(&transaction.open_table(STATE)?, RecordKind::SnapshotMeta)?;
     if stored.is_some_and(|stored| index(&stored) > index(head)) {
         return Ok(());
     }
-    put(transaction, Kind::SnapshotMeta, head)?;
-    transaction.open_table(STATE)?.insert(Kind::Snapshot.name(), record)?;
+    put(transaction, RecordKind::SnapshotMeta, head)?;
+    transaction.open_table(STATE)?.insert(RecordKind::Snapshot.name(), record)?;
     Ok(())
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
-    async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
+    async fn build_snapshot(&mut self) -> Result<RaftSnapshot, StorageError> {
         let subject = || ErrorSubject::Snapshot(None);
         let name = self.last_applied.map_or_else(|| "empty".to_owned(), |id| id.to_string());
         let meta = SnapshotMeta {
@@ -105,16 +116,16 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
             last_membership: self.membership.clone(),
             snapshot_id: name,
         };
-        let (catalog, head) = (self.catalog.clone(), SnapshotHead::from(&meta));
+        let (catalog, head) = (self.catalog.clone(), SnapshotHeader::from(&meta));
         let build = self.disk.write(move |transaction| {
-            let record =
-                seal_catalog(&catalog).map_err(|error| crate::disk::unencodable(Kind::Snapshot, &error))?;
+            let record = encode_catalog(&catalog)
+                .map_err(|error| crate::disk::unencodable(RecordKind::Snapshot, &error))?;
             store(transaction, &head, &record)?;
             Ok(record)
         });
-        let record = build.await.map_err(|error| failed(subject(), ErrorVerb::Write, &error))?;
+        let record = build.await.map_err(|error| storage_error(subject(), ErrorVerb::Write, &error))?;
         tracing::info!(applied = %revision(self.last_applied), bytes = record.len(), "took a snapshot of the registry");
-        Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(record)) })
+        Ok(RaftSnapshot { meta, snapshot: Box::new(Cursor::new(record)) })
     }
 }
 
@@ -125,15 +136,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok((self.last_applied, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Answered>, StorageError>
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<ApplyResult>, StorageError>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
+        I: IntoIterator<Item = RaftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut news = Vec::new();
-        let answers = entries.into_iter().map(|entry| self.apply_one(entry, &mut news)).collect();
-        self.replica.publish(&self.catalog, revision(self.last_applied), &news);
-        Ok(answers)
+        let mut events = Vec::new();
+        let responses = entries.into_iter().map(|entry| self.apply_one(entry, &mut events)).collect();
+        self.replica.publish(&self.catalog, revision(self.last_applied), &events);
+        Ok(responses)
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
@@ -151,30 +162,35 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         snapshot: Box<Cursor<Vec<u8>>>,
     ) -> Result<(), StorageError> {
         let subject = ErrorSubject::Snapshot(Some(meta.signature()));
-        let (head, record) = (SnapshotHead::from(meta), snapshot.into_inner());
+        let (head, record) = (SnapshotHeader::from(meta), snapshot.into_inner());
         let install = self.disk.write(move |transaction| {
             let catalog = decode_snapshot(&record)
-                .map_err(|error| Fault::record("snapshot from the leader", &error))?;
+                .map_err(|error| DatabaseError::record("snapshot from the leader", &error))?;
             store(transaction, &head, &record)?;
             Ok(catalog)
         });
-        let catalog = install.await.map_err(|error| failed(subject, ErrorVerb::Write, &error))?;
+        let catalog = install.await.map_err(|error| storage_error(subject, ErrorVerb::Write, &error))?;
         self.restore(meta, catalog);
         tracing::info!(applied = %revision(self.last_applied), "installed a snapshot of the registry");
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> Result<Option<RaftSnapshot>, StorageError> {
         let read = self.disk.read(|transaction| {
             let state = transaction.open_table(STATE)?;
-            let Some(head) = get::<SnapshotHead>(&state, Kind::SnapshotMeta)? else { return Ok(None) };
-            let missing = || Fault::damaged(Kind::Snapshot.name(), "it is missing");
-            let record = state.get(Kind::Snapshot.name())?.ok_or_else(missing)?.value().to_vec();
+            let Some(head) = get::<SnapshotHeader>(&state, RecordKind::SnapshotMeta)? else {
+                return Ok(None);
+            };
+            let missing = || DatabaseError::damaged(RecordKind::Snapshot.name(), "it is missing");
+            let record = state.get(RecordKind::Snapshot.name())?.ok_or_else(missing)?.value().to_vec();
             Ok(Some((head, record)))
         });
         let read = read.await;
-        let stored = read.map_err(|error| failed(ErrorSubject::Snapshot(None), ErrorVerb::Read, &error))?;
-        Ok(stored
-            .map(|(head, record)| Snapshot { meta: head.into(), snapshot: Box::new(Cursor::new(record)) }))
+        let stored =
+            read.map_err(|error| storage_error(ErrorSubject::Snapshot(None), ErrorVerb::Read, &error))?;
+        Ok(stored.map(|(head, record)| RaftSnapshot {
+            meta: head.into(),
+            snapshot: Box::new(Cursor::new(record)),
+        }))
     }
 }

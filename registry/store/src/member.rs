@@ -21,14 +21,14 @@ impl fmt::Display for DiskId {
 
 /// Whose database it is, and which.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Owner {
+pub(crate) struct DatabaseOwner {
     pub(crate) node: NodeId,
     pub(crate) disk: DiskId,
 }
 
 /// A member of the group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Member {
+pub(crate) struct RaftMember {
     /// The database that its vote is bound to; nothing for one without a vote.
     pub(crate) disk: Option<DiskId>,
 }

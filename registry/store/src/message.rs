@@ -3,15 +3,15 @@
 //! The first byte of every body is the version of its layout. Log entries and snapshots travel in the same records that
 //! are on disk, each with a version and checksum of its own.
 
-use crate::CallError;
-use crate::format::{Ballot, EntryId, SnapshotHead};
+use crate::RaftCallError;
+use crate::format::{EntryId, SnapshotHeader, StoredVote};
 use crate::member::DiskId;
-use crate::propose::{ProposeError, Proposed};
+use crate::propose::{CommittedChange, ProposeError};
 use bytes::Bytes;
 use causeway_catalog::Command;
 use causeway_model::NodeId;
 use causeway_wire::codec::{MAX_FRAME, from_slice, to_vec};
-use causeway_wire::peer::Method;
+use causeway_wire::peer::RegistryMethod;
 use openraft::raft::{AppendEntriesResponse, VoteResponse};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -32,32 +32,32 @@ const VERSION: u8 = 1;
 
 /// Raft's append-entries. Each entry is a record.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Append {
+pub(crate) struct AppendRequest {
     /// For which database it is meant; nothing if the receiver has no vote.
     pub(crate) disk: Option<DiskId>,
-    pub(crate) ballot: Ballot,
+    pub(crate) ballot: StoredVote,
     pub(crate) previous: Option<EntryId>,
     pub(crate) committed: Option<EntryId>,
     pub(crate) entries: Vec<Bytes>,
 }
 
-/// The answer to [`Append`], and which database it comes from.
+/// The answer to [`AppendRequest`], and which database it comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AppendAnswer {
+pub(crate) struct AppendReply {
     pub(crate) disk: DiskId,
-    pub(crate) appended: Appended,
+    pub(crate) appended: AppendOutcome,
 }
 
-/// What became of an [`Append`].
+/// What became of an [`AppendRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Appended {
+pub(crate) enum AppendOutcome {
     All,
     UpTo(Option<EntryId>),
     Conflict,
-    HigherVote(Ballot),
+    HigherVote(StoredVote),
 }
 
-impl From<AppendEntriesResponse<u64>> for Appended {
+impl From<AppendEntriesResponse<u64>> for AppendOutcome {
     fn from(response: AppendEntriesResponse<u64>) -> Self {
         match response {
             AppendEntriesResponse::Success => Self::All,
@@ -68,34 +68,34 @@ impl From<AppendEntriesResponse<u64>> for Appended {
     }
 }
 
-impl From<Appended> for AppendEntriesResponse<u64> {
-    fn from(appended: Appended) -> Self {
+impl From<AppendOutcome> for AppendEntriesResponse<u64> {
+    fn from(appended: AppendOutcome) -> Self {
         match appended {
-            Appended::All => Self::Success,
-            Appended::UpTo(upto) => Self::PartialSuccess(upto.map(Into::into)),
-            Appended::Conflict => Self::Conflict,
-            Appended::HigherVote(ballot) => Self::HigherVote(ballot.into()),
+            AppendOutcome::All => Self::Success,
+            AppendOutcome::UpTo(upto) => Self::PartialSuccess(upto.map(Into::into)),
+            AppendOutcome::Conflict => Self::Conflict,
+            AppendOutcome::HigherVote(ballot) => Self::HigherVote(ballot.into()),
         }
     }
 }
 
 /// Raft's request-vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AskVote {
+pub(crate) struct RaftVoteRequest {
     pub(crate) disk: Option<DiskId>,
-    pub(crate) ballot: Ballot,
+    pub(crate) ballot: StoredVote,
     pub(crate) last: Option<EntryId>,
 }
 
-/// The answer to [`AskVote`].
+/// The answer to [`RaftVoteRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Voted {
-    ballot: Ballot,
+pub(crate) struct RaftVoteReply {
+    ballot: StoredVote,
     granted: bool,
     last: Option<EntryId>,
 }
 
-impl From<VoteResponse<u64>> for Voted {
+impl From<VoteResponse<u64>> for RaftVoteReply {
     fn from(response: VoteResponse<u64>) -> Self {
         Self {
             ballot: response.vote.into(),
@@ -105,8 +105,8 @@ impl From<VoteResponse<u64>> for Voted {
     }
 }
 
-impl From<Voted> for VoteResponse<u64> {
-    fn from(voted: Voted) -> Self {
+impl From<RaftVoteReply> for VoteResponse<u64> {
+    fn from(voted: RaftVoteReply) -> Self {
         Self {
             vote: voted.ballot.into(),
             vote_granted: voted.granted,
@@ -117,10 +117,10 @@ impl From<Voted> for VoteResponse<u64> {
 
 /// A piece of a snapshot's record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Chunk {
+pub(crate) struct SnapshotChunk {
     pub(crate) disk: Option<DiskId>,
-    pub(crate) ballot: Ballot,
-    pub(crate) head: SnapshotHead,
+    pub(crate) ballot: StoredVote,
+    pub(crate) head: SnapshotHeader,
     /// Where it belongs, in bytes from the record's start.
     pub(crate) offset: u64,
     pub(crate) data: Bytes,
@@ -128,12 +128,12 @@ pub(crate) struct Chunk {
     pub(crate) done: bool,
 }
 
-/// The answer to [`Chunk`].
+/// The answer to [`SnapshotChunk`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum ChunkTaken {
+pub(crate) enum SnapshotChunkReply {
     /// It was taken, and if it was the last one the snapshot is installed; or a higher vote says that the sender no
     /// longer leads.
-    Taken(Ballot),
+    Taken(StoredVote),
     /// Pieces before it are missing: start again.
     StartAgain,
 }
@@ -149,27 +149,27 @@ pub(crate) enum MemberChange {
 /// What only the leader can do.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(clippy::large_enum_variant, reason = "one at a time")]
-pub(crate) enum Request {
+pub(crate) enum LeaderRequest {
     Propose(Command),
     Members(MemberChange),
     ReadIndex,
 }
 
-impl Request {
-    pub(crate) fn method(&self) -> Method {
+impl LeaderRequest {
+    pub(crate) fn method(&self) -> RegistryMethod {
         match self {
-            Self::Propose(_) => Method::Propose,
-            Self::Members(_) => Method::AddLearner,
-            Self::ReadIndex => Method::ReadIndex,
+            Self::Propose(_) => RegistryMethod::Propose,
+            Self::Members(_) => RegistryMethod::AddLearner,
+            Self::ReadIndex => RegistryMethod::ReadIndex,
         }
     }
 
     /// Doing it twice is doing it once.
-    pub(crate) fn idempotent(&self) -> bool {
+    pub(crate) fn is_idempotent(&self) -> bool {
         !matches!(self, Self::Propose(_))
     }
 
-    pub(crate) fn encode(&self) -> Result<Vec<u8>, CallError> {
+    pub(crate) fn encode(&self) -> Result<Vec<u8>, RaftCallError> {
         match self {
             Self::Propose(command) => encode(command),
             Self::Members(change) => encode(change),
@@ -180,8 +180,8 @@ impl Request {
 
 /// What the leader did.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Answer {
-    Proposed(Proposed),
+pub(crate) enum LeaderReply {
+    Proposed(CommittedChange),
     Done,
     /// What is committed up to this log index was committed when it was asked.
     Index(u64),
@@ -189,19 +189,19 @@ pub(crate) enum Answer {
 
 /// Why the leader did nothing, or could not tell.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Decline {
+pub(crate) enum LeaderError {
     /// Nothing was done: the node does not lead, or cannot reach a majority.
     NotLeader,
     Error(ProposeError),
 }
 
-impl From<ProposeError> for Decline {
+impl From<ProposeError> for LeaderError {
     fn from(error: ProposeError) -> Self {
         Self::Error(error)
     }
 }
 
-pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CallError> {
+pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, RaftCallError> {
     let bytes = to_vec(value).map_err(|error| refused(error.reason(), &error))?;
     if bytes.len() >= MAX_BODY {
         let size = bytes.len() + 1;
@@ -213,7 +213,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CallError> {
     Ok(body)
 }
 
-pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, CallError> {
+pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, RaftCallError> {
     match body.split_first() {
         Some((&VERSION, bytes)) => from_slice(bytes).map_err(|error| refused(error.reason(), &error)),
         Some((version, _)) => Err(refused(
@@ -226,6 +226,6 @@ pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, CallError> {
     }
 }
 
-pub(crate) fn refused(reason: &str, message: &impl ToString) -> CallError {
-    CallError::Refused { reason: reason.to_owned(), message: message.to_string() }
+pub(crate) fn refused(reason: &str, message: &impl ToString) -> RaftCallError {
+    RaftCallError::Refused { reason: reason.to_owned(), message: message.to_string() }
 }

@@ -1,14 +1,17 @@
 //! Raft's calls to other nodes, over whatever carries them.
 
-use crate::contacts::Contacts;
-use crate::envelope::{Kind, seal};
 use crate::format::LogEntry;
-use crate::member::Member;
-use crate::message::{self, Append, AppendAnswer, AskVote, Chunk, ChunkTaken, Voted, decode, encode};
-use crate::raft::{TypeConfig, Vote};
+use crate::member::RaftMember;
+use crate::member_tracker::MemberTracker;
+use crate::message::{
+    self, AppendReply, AppendRequest, RaftVoteReply, RaftVoteRequest, SnapshotChunk, SnapshotChunkReply,
+    decode, encode,
+};
+use crate::raft::{RaftVote, TypeConfig};
+use crate::record::{RecordKind, encode_record};
 use bytes::Bytes;
 use causeway_model::NodeId;
-use causeway_wire::peer::Method;
+use causeway_wire::peer::RegistryMethod;
 use openraft::error::{
     InstallSnapshotError, RPCError, RaftError, RemoteError, SnapshotMismatch, Timeout, Unreachable,
 };
@@ -25,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a leader leaves a member alone that it could not reach: less than it takes the member to miss it.
-const UNREACHABLE_PAUSE: Duration = Duration::from_millis(150);
+const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(150);
 
 /// How much earlier than openraft this side gives up a request for a vote.
 const VOTE_MARGIN: Duration = Duration::from_millis(5);
@@ -35,7 +38,7 @@ pub(crate) const WRONG_DISK: &str = "wrong-disk";
 
 /// Why a call to another node brought no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CallError {
+pub enum RaftCallError {
     /// It was not sent: there is no connection to the node. The other side did nothing.
     #[error("the node is not reachable: {0}")]
     Unreachable(String),
@@ -52,7 +55,7 @@ pub enum CallError {
     },
 }
 
-impl CallError {
+impl RaftCallError {
     /// The stable word for logs, metrics and answers.
     pub fn reason(&self) -> &str {
         match self {
@@ -64,62 +67,62 @@ impl CallError {
 }
 
 /// The answer to a call, to come.
-pub type CallFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, CallError>> + Send>>;
+pub type RaftCallFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, RaftCallError>> + Send>>;
 
 /// Carries calls to the other nodes of the group. Whoever receives one hands it to [`crate::Registry::handle_call`], with
 /// the caller's *authenticated* node id.
 ///
 /// A call is answered or fails within `timeout`; an answer that comes later is dropped. Calls may overtake each other.
 /// Bodies have at most [`crate::MAX_BODY`] bytes.
-pub trait PeerCalls: Send + Sync + 'static {
+pub trait RaftTransport: Send + Sync + 'static {
     /// Calls `method` of `to`.
-    fn call(&self, to: NodeId, method: Method, body: Vec<u8>, timeout: Duration) -> CallFuture;
+    fn call(&self, to: NodeId, method: RegistryMethod, body: Vec<u8>, timeout: Duration) -> RaftCallFuture;
 }
 
 /// Makes the clients that openraft calls other nodes with.
-pub(crate) struct Network {
+pub(crate) struct RaftClientFactory {
     me: NodeId,
-    peers: Arc<dyn PeerCalls>,
-    contacts: Arc<Contacts>,
+    peers: Arc<dyn RaftTransport>,
+    tracker: Arc<MemberTracker>,
 }
 
-impl Network {
-    pub(crate) fn new(me: NodeId, peers: Arc<dyn PeerCalls>, contacts: Arc<Contacts>) -> Self {
-        Self { me, peers, contacts }
+impl RaftClientFactory {
+    pub(crate) fn new(me: NodeId, peers: Arc<dyn RaftTransport>, tracker: Arc<MemberTracker>) -> Self {
+        Self { me, peers, tracker }
     }
 }
 
-impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = PeerClient;
+impl RaftNetworkFactory<TypeConfig> for RaftClientFactory {
+    type Network = RaftClient;
 
-    async fn new_client(&mut self, target: u64, member: &Member) -> PeerClient {
-        PeerClient {
+    async fn new_client(&mut self, target: u64, member: &RaftMember) -> RaftClient {
+        RaftClient {
             me: self.me,
             target: NodeId(target),
             member: *member,
             peers: self.peers.clone(),
-            contacts: self.contacts.clone(),
+            tracker: self.tracker.clone(),
         }
     }
 }
 
 /// Calls one other node.
-pub(crate) struct PeerClient {
+pub(crate) struct RaftClient {
     me: NodeId,
     target: NodeId,
-    member: Member,
-    peers: Arc<dyn PeerCalls>,
-    contacts: Arc<Contacts>,
+    member: RaftMember,
+    peers: Arc<dyn RaftTransport>,
+    tracker: Arc<MemberTracker>,
 }
 
-type RpcError<E> = RPCError<u64, Member, E>;
+type RpcError<E> = RPCError<u64, RaftMember, E>;
 
-impl PeerClient {
+impl RaftClient {
     async fn call<Q, A, E>(
         &self,
-        method: Method,
+        method: RegistryMethod,
         action: RPCTypes,
-        (term, question): (u64, &Q),
+        (term, request): (u64, &Q),
         timeout: Duration,
     ) -> Result<A, RpcError<E>>
     where
@@ -127,18 +130,20 @@ impl PeerClient {
         A: DeserializeOwned,
         E: std::error::Error,
     {
-        self.contacts.asked(self.target, term);
-        let asked = async {
-            let body = encode(question)?;
+        self.tracker.record_request(self.target, term);
+        let call = async {
+            let body = encode(request)?;
             decode(&self.peers.call(self.target, method, body, timeout).await?)
         };
-        let answer = asked.await.inspect(|_| self.contacts.answered(self.target, term));
-        answer.map_err(|error| match error {
-            CallError::Refused { reason, message } if reason == WRONG_DISK => {
+        let reply = call.await.inspect(|_| self.tracker.record_response(self.target, term));
+        reply.map_err(|error| match error {
+            RaftCallError::Refused { reason, message } if reason == WRONG_DISK => {
                 tracing::warn!(to = %self.target, %message, "a member came back without its disk");
-                Unreachable::new(&CallError::Refused { reason, message }).into()
+                Unreachable::new(&RaftCallError::Refused { reason, message }).into()
             }
-            CallError::Timeout => Timeout { action, id: self.me.0, target: self.target.0, timeout }.into(),
+            RaftCallError::Timeout => {
+                Timeout { action, id: self.me.0, target: self.target.0, timeout }.into()
+            }
             // openraft answers this with a pause; what was refused once would be refused again at once
             error => {
                 tracing::debug!(to = %self.target, ?method, %error, "a call to a member failed");
@@ -148,26 +153,27 @@ impl PeerClient {
     }
 }
 
-impl RaftNetwork<TypeConfig> for PeerClient {
+impl RaftNetwork<TypeConfig> for RaftClient {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RpcError<RaftError<u64>>> {
         let term = rpc.vote.leader_id.term;
-        let record = |entry| seal(Kind::Entry, &LogEntry::from(entry)).map(Bytes::from);
+        let record = |entry| encode_record(RecordKind::Entry, &LogEntry::from(entry)).map(Bytes::from);
         let records: Result<Vec<Bytes>, _> = rpc.entries.into_iter().map(record).collect();
-        let append = Append {
+        let append = AppendRequest {
             disk: self.member.disk,
             ballot: rpc.vote.into(),
             previous: rpc.prev_log_id.map(Into::into),
             committed: rpc.leader_commit.map(Into::into),
             entries: records.map_err(|error| Unreachable::new(&error))?,
         };
-        let answer: AppendAnswer =
-            self.call(Method::Append, RPCTypes::AppendEntries, (term, &append), option.hard_ttl()).await?;
-        self.contacts.has_disk(self.target, answer.disk);
-        Ok(answer.appended.into())
+        let reply: AppendReply = self
+            .call(RegistryMethod::Append, RPCTypes::AppendEntries, (term, &append), option.hard_ttl())
+            .await?;
+        self.tracker.record_disk(self.target, reply.disk);
+        Ok(reply.appended.into())
     }
 
     async fn install_snapshot(
@@ -176,7 +182,7 @@ impl RaftNetwork<TypeConfig> for PeerClient {
         option: RPCOption,
     ) -> Result<InstallSnapshotResponse<u64>, RpcError<RaftError<u64, InstallSnapshotError>>> {
         let term = rpc.vote.leader_id.term;
-        let chunk = Chunk {
+        let chunk = SnapshotChunk {
             disk: self.member.disk,
             ballot: rpc.vote.into(),
             head: (&rpc.meta).into(),
@@ -184,11 +190,12 @@ impl RaftNetwork<TypeConfig> for PeerClient {
             data: rpc.data.into(),
             done: rpc.done,
         };
-        let taken: ChunkTaken =
-            self.call(Method::Snapshot, RPCTypes::InstallSnapshot, (term, &chunk), option.hard_ttl()).await?;
+        let taken: SnapshotChunkReply = self
+            .call(RegistryMethod::Snapshot, RPCTypes::InstallSnapshot, (term, &chunk), option.hard_ttl())
+            .await?;
         match taken {
-            ChunkTaken::Taken(ballot) => Ok(InstallSnapshotResponse { vote: ballot.into() }),
-            ChunkTaken::StartAgain => {
+            SnapshotChunkReply::Taken(ballot) => Ok(InstallSnapshotResponse { vote: ballot.into() }),
+            SnapshotChunkReply::StartAgain => {
                 let segment = |offset| SnapshotSegmentId { id: rpc.meta.snapshot_id.clone(), offset };
                 let mismatch = SnapshotMismatch { expect: segment(0), got: segment(rpc.offset) };
                 let error = RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch));
@@ -203,28 +210,28 @@ impl RaftNetwork<TypeConfig> for PeerClient {
         option: RPCOption,
     ) -> Result<VoteResponse<u64>, RpcError<RaftError<u64>>> {
         let term = rpc.vote.leader_id.term;
-        let ask = AskVote {
+        let request = RaftVoteRequest {
             disk: self.member.disk,
             ballot: rpc.vote.into(),
             last: rpc.last_log_id.map(Into::into),
         };
-        let within = option.hard_ttl().saturating_sub(VOTE_MARGIN);
-        let voted: Result<Voted, RpcError<RaftError<u64>>> =
-            self.call(Method::Vote, RPCTypes::Vote, (term, &ask), within).await;
+        let time_limit = option.hard_ttl().saturating_sub(VOTE_MARGIN);
+        let voted: Result<RaftVoteReply, RpcError<RaftError<u64>>> =
+            self.call(RegistryMethod::Vote, RPCTypes::Vote, (term, &request), time_limit).await;
         // openraft logs an error for each call that fails, several times a second as long as there is no majority; and a member that
         // does not answer has granted nothing
-        let refused = VoteResponse { vote: Vote::new(0, 0), vote_granted: false, last_log_id: None };
+        let refused = VoteResponse { vote: RaftVote::new(0, 0), vote_granted: false, last_log_id: None };
         Ok(voted.map_or(refused, Into::into))
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(UNREACHABLE_PAUSE))
+        Backoff::new(std::iter::repeat(UNREACHABLE_BACKOFF))
     }
 }
 
 /// Whether the node answers calls at all, be it with a refusal.
-pub(crate) async fn answers(peers: &dyn PeerCalls, node: NodeId, within: Duration) -> bool {
-    let Ok(body) = message::Request::ReadIndex.encode() else { return false };
-    let call = peers.call(node, Method::ReadIndex, body, within);
-    matches!(tokio::time::timeout(within, call).await, Ok(Ok(_) | Err(CallError::Refused { .. })))
+pub(crate) async fn ping(peers: &dyn RaftTransport, node: NodeId, time_limit: Duration) -> bool {
+    let Ok(body) = message::LeaderRequest::ReadIndex.encode() else { return false };
+    let call = peers.call(node, RegistryMethod::ReadIndex, body, time_limit);
+    matches!(tokio::time::timeout(time_limit, call).await, Ok(Ok(_) | Err(RaftCallError::Refused { .. })))
 }

@@ -1,16 +1,16 @@
 //! What becomes of a change that is proposed.
 
-use causeway_catalog::{Outcome, Refusal};
+use causeway_catalog::{CommandOutcome, Refusal};
 use causeway_model::{NodeId, Revision};
 use serde::{Deserialize, Serialize};
 
 /// A change that was made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Proposed {
+pub struct CommittedChange {
     /// The revision that it made. The local replica may reach it a little later.
     pub revision: Revision,
     /// What the catalog answered.
-    pub outcome: Outcome,
+    pub outcome: CommandOutcome,
 }
 
 /// Why a change was not made, or is not known to have been.

@@ -1,27 +1,27 @@
 //! One node of the registry: its opening, its local reads, its end. Changes are in `lead`,
 //! those of the group in `members` and `transfer`, calls from others in `serve`.
 
-mod commands;
-mod lead;
+mod command_support;
+mod leader_requests;
 mod members;
 mod serve;
 mod transfer;
 
 use crate::StoreError;
 use crate::config::{RaftTiming, StoreConfig};
-use crate::contacts::Contacts;
-use crate::disk::Disk;
+use crate::disk::RegistryDisk;
 use crate::log::LogStore;
 use crate::machine::StateMachine;
-use crate::member::Member;
-use crate::message::{Answer, Request};
-use crate::network::{Network, PeerCalls};
-use crate::propose::{ProposeError, Proposed};
+use crate::member::RaftMember;
+use crate::member_tracker::MemberTracker;
+use crate::message::{LeaderReply, LeaderRequest};
+use crate::network::{RaftClientFactory, RaftTransport};
+use crate::propose::{CommittedChange, ProposeError};
 use crate::raft::{Metrics, Raft};
-use crate::replica::Replica;
-use crate::snapshot::Incoming;
+use crate::replica::CatalogReplica;
+use crate::snapshot::IncomingSnapshot;
 use crate::status::RegistryStatus;
-use causeway_catalog::{Catalog, Command, CommandBody, Replay};
+use causeway_catalog::{Catalog, Command, CommandBody, EventReplay};
 use causeway_model::{NodeId, Revision};
 use openraft::error::{Fatal, InitializeError, RaftError};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,9 +32,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 /// How long a change or a current read may take.
-const DEADLINE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node that forms a group of one, or finds itself in one, waits until it leads.
-const SETTLE: Duration = Duration::from_secs(5);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a cluster was not initialised.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -70,7 +70,7 @@ impl InitError {
 #[error(
     "this gateway's replica is at revision {applied} and did not reach {wanted} in time: its leader may be unreachable"
 )]
-pub struct Lagging {
+pub struct ReplicaLagError {
     /// What was waited for.
     pub wanted: Revision,
     /// Where it is.
@@ -89,20 +89,20 @@ struct Inner {
     /// The commands up to this number are known to every member.
     known_to_all: u16,
     raft: Raft,
-    peers: Arc<dyn PeerCalls>,
-    disk: Arc<Disk>,
-    replica: Arc<Replica>,
-    contacts: Arc<Contacts>,
-    incoming: tokio::sync::Mutex<Incoming>,
+    peers: Arc<dyn RaftTransport>,
+    disk: Arc<RegistryDisk>,
+    replica: Arc<CatalogReplica>,
+    tracker: Arc<MemberTracker>,
+    incoming: tokio::sync::Mutex<IncomingSnapshot>,
     /// Held while the group is changed.
-    changing: tokio::sync::Mutex<()>,
+    membership_lock: tokio::sync::Mutex<()>,
     /// This leader takes nothing more, so that another one can take over.
-    handing_over: AtomicBool,
+    transferring: AtomicBool,
     /// Which leader spoke last, and when.
-    heard: Mutex<Option<(NodeId, Instant)>>,
+    leader_last_seen: Mutex<Option<(NodeId, Instant)>>,
     closing: Arc<AtomicBool>,
     /// Why the group refuses this database.
-    forgotten: watch::Sender<Option<String>>,
+    disk_mismatch: watch::Sender<Option<String>>,
 }
 
 impl Registry {
@@ -110,27 +110,27 @@ impl Registry {
     ///
     /// # Errors
     /// The settings are wrong, or the database cannot be read or is damaged, locked, another node's or a later release's.
-    pub async fn open(config: StoreConfig, peers: Arc<dyn PeerCalls>) -> Result<Self, StoreError> {
+    pub async fn open(config: StoreConfig, peers: Arc<dyn RaftTransport>) -> Result<Self, StoreError> {
         // before the disk is touched
-        config.raft()?;
-        let disk = Disk::open(&config.dir, config.node).await?;
+        config.raft_config()?;
+        let disk = RegistryDisk::open(&config.dir, config.node).await?;
         Self::start(&config, disk, peers).await
     }
 
     pub(crate) async fn start(
         config: &StoreConfig,
-        disk: Arc<Disk>,
-        peers: Arc<dyn PeerCalls>,
+        disk: Arc<RegistryDisk>,
+        peers: Arc<dyn RaftTransport>,
     ) -> Result<Self, StoreError> {
-        let replica = Arc::new(Replica::new());
+        let replica = Arc::new(CatalogReplica::new());
         let machine = StateMachine::load(disk.clone(), replica.clone()).await?;
-        let contacts = Arc::<Contacts>::default();
-        let network = Network::new(config.node, peers.clone(), contacts.clone());
+        let tracker = Arc::<MemberTracker>::default();
+        let network = RaftClientFactory::new(config.node, peers.clone(), tracker.clone());
         let log = LogStore::new(disk.clone());
-        let raft = Raft::new(config.node.0, Arc::new(config.raft()?), network, log, machine).await;
+        let raft = Raft::new(config.node.0, Arc::new(config.raft_config()?), network, log, machine).await;
         let raft = raft.map_err(|fatal| stopped(&disk, &fatal))?;
         let closing = Arc::new(AtomicBool::new(false));
-        tokio::spawn(watch_over(raft.metrics(), disk.clone(), closing.clone()));
+        tokio::spawn(monitor_raft(raft.metrics(), disk.clone(), closing.clone()));
         let registry = Self {
             inner: Arc::new(Inner {
                 node: config.node,
@@ -140,27 +140,27 @@ impl Registry {
                 peers,
                 disk,
                 replica,
-                contacts,
+                tracker,
                 incoming: tokio::sync::Mutex::default(),
-                changing: tokio::sync::Mutex::default(),
-                handing_over: AtomicBool::new(false),
-                heard: Mutex::new(None),
+                membership_lock: tokio::sync::Mutex::default(),
+                transferring: AtomicBool::new(false),
+                leader_last_seen: Mutex::new(None),
                 closing,
-                forgotten: watch::Sender::new(None),
+                disk_mismatch: watch::Sender::new(None),
             }),
         };
-        registry.settle().await?;
+        registry.wait_started().await?;
         Ok(registry)
     }
 
     /// Waits until the engine runs, and on the only voter until the whole log is in the catalog: nobody can take it back.
-    async fn settle(&self) -> Result<(), StoreError> {
+    async fn wait_started(&self) -> Result<(), StoreError> {
         let inner = &self.inner;
         // it answers only after it has started up and reported its state
         inner.raft.with_raft_state(|_| ()).await.map_err(|fatal| stopped(&inner.disk, &fatal))?;
         let last = inner.raft.metrics().borrow().last_log_index;
-        let Some(last) = last.filter(|_| self.votes_alone()) else { return Ok(()) };
-        if let Err(lagging) = self.wait_applied(Revision(last), SETTLE).await {
+        let Some(last) = last.filter(|_| self.is_sole_voter()) else { return Ok(()) };
+        if let Err(lagging) = self.wait_applied(Revision(last), STARTUP_TIMEOUT).await {
             tracing::warn!(%lagging, "the registry starts before its whole log is applied");
         }
         Ok(())
@@ -170,21 +170,21 @@ impl Registry {
     /// [`Registry::initialise`] completes it.
     pub fn is_initialised(&self) -> bool {
         let voters = self.voters();
-        self.catalog().cluster().is_some() || !voters.is_empty() && !self.votes_alone()
+        self.catalog().cluster().is_some() || !voters.is_empty() && !self.is_sole_voter()
     }
 
     /// Forms a group of which this node is the only voter, and applies `command`, an init-cluster.
     ///
     /// # Errors
     /// The node is in a group already, the command is another one or is refused, or the disk fails.
-    pub async fn initialise(&self, command: Command) -> Result<Proposed, InitError> {
+    pub async fn initialise(&self, command: Command) -> Result<CommittedChange, InitError> {
         if !matches!(command.body, CommandBody::InitCluster(_)) {
             return Err(InitError::NotInit(command.body.name()));
         }
         if self.is_initialised() {
             return Err(InitError::AlreadyInitialised);
         }
-        match self.inner.raft.initialize(self.alone()).await {
+        match self.inner.raft.initialize(self.sole_membership()).await {
             // a group that was formed before the process was cut short
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
             Err(error) => return Err(InitError::NotReady(error.to_string())),
@@ -192,10 +192,10 @@ impl Registry {
         let me = self.inner.node.0;
         let mut metrics = self.inner.raft.metrics();
         let leads = |metrics: &Metrics| metrics.current_leader == Some(me) && metrics.state.is_leader();
-        match timeout(SETTLE, metrics.wait_for(leads)).await {
+        match timeout(STARTUP_TIMEOUT, metrics.wait_for(leads)).await {
             Ok(Ok(_)) => {}
-            Ok(Err(_)) => return Err(InitError::NotReady(self.cause_of_end())),
-            Err(_) => return Err(InitError::NotReady(format!("it does not lead after {SETTLE:?}"))),
+            Ok(Err(_)) => return Err(InitError::NotReady(self.stop_cause())),
+            Err(_) => return Err(InitError::NotReady(format!("it does not lead after {STARTUP_TIMEOUT:?}"))),
         }
         Ok(self.propose(command).await?)
     }
@@ -204,9 +204,9 @@ impl Registry {
     ///
     /// # Errors
     /// See [`ProposeError`]: which of them leave the outcome unknown.
-    pub async fn propose(&self, command: Command) -> Result<Proposed, ProposeError> {
-        match self.at_leader(Request::Propose(command), DEADLINE).await? {
-            Answer::Proposed(proposed) => Ok(proposed),
+    pub async fn propose(&self, command: Command) -> Result<CommittedChange, ProposeError> {
+        match self.execute_on_leader(LeaderRequest::Propose(command), REQUEST_TIMEOUT).await? {
+            LeaderReply::Proposed(proposed) => Ok(proposed),
             _ => Err(ProposeError::failed("the leader answered something else")),
         }
     }
@@ -227,7 +227,7 @@ impl Registry {
     }
 
     /// What changed in the local replica after `revision`, as far back as it remembers.
-    pub fn events_since(&self, revision: Revision) -> Replay {
+    pub fn events_since(&self, revision: Revision) -> EventReplay {
         self.inner.replica.since(revision)
     }
 
@@ -236,8 +236,10 @@ impl Registry {
     /// # Errors
     /// As for [`Registry::propose`], except that nothing is changed.
     pub async fn current(&self) -> Result<Arc<Catalog>, ProposeError> {
-        let deadline = Instant::now() + DEADLINE;
-        let Answer::Index(index) = self.at_leader(Request::ReadIndex, DEADLINE).await? else {
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
+        let LeaderReply::Index(index) =
+            self.execute_on_leader(LeaderRequest::ReadIndex, REQUEST_TIMEOUT).await?
+        else {
             return Err(ProposeError::failed("the leader answered something else"));
         };
         let left = deadline.saturating_duration_since(Instant::now());
@@ -251,13 +253,13 @@ impl Registry {
     ///
     /// # Errors
     /// It has not `within` that time.
-    pub async fn wait_applied(&self, revision: Revision, within: Duration) -> Result<(), Lagging> {
+    pub async fn wait_applied(&self, revision: Revision, within: Duration) -> Result<(), ReplicaLagError> {
         let mut applied = self.inner.replica.applied();
         let reached = timeout(within, applied.wait_for(|applied| *applied >= revision)).await;
         if matches!(reached, Ok(Ok(_))) {
             return Ok(());
         }
-        Err(Lagging { wanted: revision, applied: *self.inner.replica.applied().borrow() })
+        Err(ReplicaLagError { wanted: revision, applied: *self.inner.replica.applied().borrow() })
     }
 
     /// How this node is doing.
@@ -266,7 +268,7 @@ impl Registry {
         let leader = metrics.current_leader.map(NodeId);
         let leader = leader.filter(|&leader| {
             let own = leader == self.inner.node && metrics.state.is_leader();
-            own || self.heard_within(leader, self.inner.timing.patience())
+            own || self.leader_seen_within(leader, self.inner.timing.leaderless_timeout())
         });
         let failure = self.inner.disk.failure().borrow().as_ref().map(ToString::to_string);
         RegistryStatus::new(&metrics, *self.inner.replica.applied().borrow(), leader, failure)
@@ -278,8 +280,8 @@ impl Registry {
     }
 
     /// Why this node takes no part, though its database is whole: it votes, and its vote is bound to another database, which was lost.
-    pub fn forgotten(&self) -> watch::Receiver<Option<String>> {
-        self.inner.forgotten.subscribe()
+    pub fn disk_mismatch(&self) -> watch::Receiver<Option<String>> {
+        self.inner.disk_mismatch.subscribe()
     }
 
     /// Leaves off taking part and closes the database. Later calls fail; the last catalog stays readable.
@@ -294,8 +296,8 @@ impl Registry {
     }
 
     /// A group of this node alone.
-    fn alone(&self) -> BTreeMap<u64, Member> {
-        BTreeMap::from([(self.inner.node.0, Member { disk: Some(self.inner.disk.id()) })])
+    fn sole_membership(&self) -> BTreeMap<u64, RaftMember> {
+        BTreeMap::from([(self.inner.node.0, RaftMember { disk: Some(self.inner.disk.id()) })])
     }
 
     /// Who votes; while that changes, the old voters and the new ones.
@@ -311,7 +313,7 @@ impl Registry {
         metrics.borrow().membership_config.membership().get_joint_config().len() > 1
     }
 
-    fn votes_alone(&self) -> bool {
+    fn is_sole_voter(&self) -> bool {
         self.voters() == BTreeSet::from([self.inner.node])
     }
 
@@ -320,33 +322,37 @@ impl Registry {
         metrics.borrow().membership_config.membership().get_node(&node.0).is_some()
     }
 
-    fn heard_within(&self, leader: NodeId, time: Duration) -> bool {
-        let heard = *self.inner.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.is_some_and(|(who, when)| who == leader && when.elapsed() <= time)
+    fn leader_seen_within(&self, leader: NodeId, time: Duration) -> bool {
+        let leader_last_seen = *self.inner.leader_last_seen.lock().unwrap_or_else(PoisonError::into_inner);
+        leader_last_seen.is_some_and(|(who, when)| who == leader && when.elapsed() <= time)
     }
 
     /// Forms the group, as an initialisation does that is cut short after it.
     #[cfg(test)]
     pub(crate) async fn form_group_of_one(&self) {
-        self.inner.raft.initialize(self.alone()).await.unwrap();
+        self.inner.raft.initialize(self.sole_membership()).await.unwrap();
     }
 
     /// Why the engine ended.
-    fn cause_of_end(&self) -> String {
+    fn stop_cause(&self) -> String {
         let failure = self.inner.disk.failure().borrow().clone();
         failure.map_or_else(|| "the registry was shut down".to_owned(), |error| error.to_string())
     }
 }
 
 /// The error for an engine that ended: the disk's own, which is more telling, if it has one.
-fn stopped(disk: &Disk, fatal: &Fatal<u64>) -> StoreError {
+fn stopped(disk: &RegistryDisk, fatal: &Fatal<u64>) -> StoreError {
     let failure = disk.failure().borrow().clone();
     let own = || StoreError::Stopped { path: disk.path().to_owned(), cause: fatal.to_string() };
     failure.map_or_else(own, |error| StoreError::clone(&error))
 }
 
 /// Reports an engine that ends although nobody asked it to.
-async fn watch_over(mut metrics: watch::Receiver<Metrics>, disk: Arc<Disk>, closing: Arc<AtomicBool>) {
+async fn monitor_raft(
+    mut metrics: watch::Receiver<Metrics>,
+    disk: Arc<RegistryDisk>,
+    closing: Arc<AtomicBool>,
+) {
     let ended = metrics.wait_for(|metrics| metrics.running_state.is_err()).await;
     let fatal = match ended {
         Ok(metrics) => metrics.running_state.clone().err().unwrap_or(Fatal::Stopped),

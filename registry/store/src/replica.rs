@@ -1,20 +1,20 @@
 //! What the rest of the process sees of the local copy: the newest catalog, and what happened lately.
 
-use causeway_catalog::{Catalog, Event, EventLog, Replay};
+use causeway_catalog::{Catalog, CatalogEvent, EventLog, EventReplay};
 use causeway_model::Revision;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
 /// The published face of the state machine. Catalogs are published whole and in order.
 #[derive(Debug)]
-pub(crate) struct Replica {
+pub(crate) struct CatalogReplica {
     catalog: watch::Sender<Arc<Catalog>>,
     /// The index of the last log entry that was applied, commands and others.
     applied: watch::Sender<Revision>,
     events: Mutex<EventLog>,
 }
 
-impl Replica {
+impl CatalogReplica {
     pub(crate) fn new() -> Self {
         let catalog = Arc::new(Catalog::new());
         let events = Mutex::new(EventLog::new(catalog.revision()));
@@ -37,15 +37,20 @@ impl Replica {
         self.applied.subscribe()
     }
 
-    pub(crate) fn since(&self, revision: Revision) -> Replay {
+    pub(crate) fn since(&self, revision: Revision) -> EventReplay {
         self.events().since(revision)
     }
 
     /// Shows the catalog after a batch of commands, whose last log entry has the index `applied`.
-    pub(crate) fn publish(&self, catalog: &Arc<Catalog>, applied: Revision, news: &[(Revision, Vec<Event>)]) {
+    pub(crate) fn publish(
+        &self,
+        catalog: &Arc<Catalog>,
+        applied: Revision,
+        batch: &[(Revision, Vec<CatalogEvent>)],
+    ) {
         let mut events = self.events();
-        for (revision, happened) in news {
-            events.record(*revision, happened);
+        for (revision, new_events) in batch {
+            events.record(*revision, new_events);
         }
         drop(events);
         // whoever is woken by the catalog finds its events, and whoever waits for an index finds its catalog

@@ -1,36 +1,36 @@
 //! A snapshot that arrives in pieces. Owns the bound on the memory that this takes.
 
-use crate::CallError;
-use crate::format::SnapshotHead;
-use crate::message::{Chunk, MAX_SNAPSHOT_LEN, refused};
+use crate::RaftCallError;
+use crate::format::SnapshotHeader;
+use crate::message::{MAX_SNAPSHOT_LEN, SnapshotChunk, refused};
 
 /// What became of a piece.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Taken {
+pub(crate) enum ChunkProgress {
     /// More are to come.
-    More,
+    Incomplete,
     /// It was the last one: the whole record.
-    Whole(Vec<u8>),
+    Complete(Vec<u8>),
     /// Pieces before it are missing.
     Gap,
 }
 
 /// The snapshot that is arriving, one at a time: a new one replaces it.
 #[derive(Debug, Default)]
-pub(crate) struct Incoming {
-    current: Option<(SnapshotHead, Vec<u8>)>,
+pub(crate) struct IncomingSnapshot {
+    current: Option<(SnapshotHeader, Vec<u8>)>,
 }
 
-impl Incoming {
+impl IncomingSnapshot {
     /// Takes the next piece. Pieces come in order; one that came before may come again.
-    pub(crate) fn take(&mut self, chunk: &Chunk) -> Result<Taken, CallError> {
+    pub(crate) fn add_chunk(&mut self, chunk: &SnapshotChunk) -> Result<ChunkProgress, RaftCallError> {
         if chunk.offset == 0 {
             self.current = Some((chunk.head.clone(), Vec::new()));
         }
-        let Some((head, bytes)) = &mut self.current else { return Ok(Taken::Gap) };
+        let Some((head, bytes)) = &mut self.current else { return Ok(ChunkProgress::Gap) };
         let offset = usize::try_from(chunk.offset).unwrap_or(usize::MAX);
         if *head != chunk.head || offset > bytes.len() {
-            return Ok(Taken::Gap);
+            return Ok(ChunkProgress::Gap);
         }
         if offset + chunk.data.len() > MAX_SNAPSHOT_LEN {
             self.current = None;
@@ -39,25 +39,25 @@ impl Incoming {
         bytes.truncate(offset);
         bytes.extend_from_slice(&chunk.data);
         if !chunk.done {
-            return Ok(Taken::More);
+            return Ok(ChunkProgress::Incomplete);
         }
-        Ok(self.current.take().map_or(Taken::Gap, |(_, bytes)| Taken::Whole(bytes)))
+        Ok(self.current.take().map_or(ChunkProgress::Gap, |(_, bytes)| ChunkProgress::Complete(bytes)))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::Ballot;
+    use crate::format::StoredVote;
     use crate::raft::SnapshotMeta;
     use bytes::Bytes;
     use proptest::prelude::*;
 
-    fn chunk(name: &str, offset: usize, data: &[u8], done: bool) -> Chunk {
+    fn chunk(name: &str, offset: usize, data: &[u8], done: bool) -> SnapshotChunk {
         let meta = SnapshotMeta { snapshot_id: name.to_owned(), ..SnapshotMeta::default() };
-        Chunk {
+        SnapshotChunk {
             disk: None,
-            ballot: Ballot { term: 1, node: 1, committed: true },
+            ballot: StoredVote { term: 1, node: 1, committed: true },
             head: (&meta).into(),
             offset: offset as u64,
             data: Bytes::copy_from_slice(data),
@@ -68,31 +68,34 @@ mod tests {
     proptest! {
         #[test]
         fn pieces_that_come_twice_still_make_the_whole(bytes: Vec<u8>, size in 1usize..9, again: Vec<bool>) {
-            let mut incoming = Incoming::default();
+            let mut incoming = IncomingSnapshot::default();
             let mut again = again.into_iter().cycle();
-            let mut taken = Taken::More;
+            let mut taken = ChunkProgress::Incomplete;
             for offset in (0..=bytes.len()).step_by(size) {
                 let end = bytes.len().min(offset + size);
                 let done = offset + size > bytes.len();
                 let piece = chunk("a", offset, &bytes[offset..end], done);
                 if !done && again.next() == Some(true) {
-                    prop_assert_eq!(incoming.take(&piece).unwrap(), Taken::More);
+                    prop_assert_eq!(incoming.add_chunk(&piece).unwrap(), ChunkProgress::Incomplete);
                 }
-                prop_assert_eq!(taken, Taken::More);
-                taken = incoming.take(&piece).unwrap();
+                prop_assert_eq!(taken, ChunkProgress::Incomplete);
+                taken = incoming.add_chunk(&piece).unwrap();
             }
-            prop_assert_eq!(taken, Taken::Whole(bytes));
+            prop_assert_eq!(taken, ChunkProgress::Complete(bytes));
         }
     }
 
     #[test]
     fn a_gap_or_another_snapshot_starts_again() {
-        let mut incoming = Incoming::default();
-        assert_eq!(incoming.take(&chunk("a", 4, b"x", false)).unwrap(), Taken::Gap);
-        assert_eq!(incoming.take(&chunk("a", 0, b"x", false)).unwrap(), Taken::More);
-        assert_eq!(incoming.take(&chunk("a", 2, b"x", false)).unwrap(), Taken::Gap);
-        assert_eq!(incoming.take(&chunk("b", 1, b"x", false)).unwrap(), Taken::Gap);
-        assert_eq!(incoming.take(&chunk("a", usize::MAX, b"x", false)).unwrap(), Taken::Gap);
-        assert_eq!(incoming.take(&chunk("a", 1, b"y", true)).unwrap(), Taken::Whole(b"xy".to_vec()));
+        let mut incoming = IncomingSnapshot::default();
+        assert_eq!(incoming.add_chunk(&chunk("a", 4, b"x", false)).unwrap(), ChunkProgress::Gap);
+        assert_eq!(incoming.add_chunk(&chunk("a", 0, b"x", false)).unwrap(), ChunkProgress::Incomplete);
+        assert_eq!(incoming.add_chunk(&chunk("a", 2, b"x", false)).unwrap(), ChunkProgress::Gap);
+        assert_eq!(incoming.add_chunk(&chunk("b", 1, b"x", false)).unwrap(), ChunkProgress::Gap);
+        assert_eq!(incoming.add_chunk(&chunk("a", usize::MAX, b"x", false)).unwrap(), ChunkProgress::Gap);
+        assert_eq!(
+            incoming.add_chunk(&chunk("a", 1, b"y", true)).unwrap(),
+            ChunkProgress::Complete(b"xy".to_vec())
+        );
     }
 }

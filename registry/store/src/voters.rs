@@ -2,25 +2,28 @@
 //!
 //! # The rules
 //! - Only gateways that keep signing keys vote; a forwarder never does.
-//! - One voter, three or five, never an even number: a fourth makes nothing safer than three do, and one more disk has to
-//!   answer. A group of one grows to three at once, as soon as two others have caught up; a group of two could lose
-//!   neither.
+//! - One voter, three or five, never an even number: a fourth makes nothing safer than three do,
+//!   and one more disk has to answer. A group of one grows to three at once, as soon as two others
+//!   have caught up; a group of two could lose neither.
 //! - A voter that lives keeps its vote. A better zone is no reason to take it away.
-//! - One that drains, is dead for [`DEAD_AFTER`] or is no gateway any more is replaced by one that lives and has caught
-//!   up, as far as there are such.
+//! - One that drains, is dead for [`VOTER_DEAD_TIMEOUT`] or is no gateway any more is replaced by
+//!   one that lives and has caught up, as far as there are such.
 //! - Where there is a choice, newcomers are taken from the zones with the fewest voters.
-//! - One step never takes away the votes of a majority of the voters that live, so that whatever was acknowledged is on a
-//!   voter that stays. The exception is a lone voter that drains: its only successor takes over.
-//! - A voter that stops in an orderly way gives up its vote before ([`successors`]) if somebody can take its place, or if
-//!   too few of the others would be left to make changes.
+//! - One step never takes away the votes of a majority of the voters that live, so that whatever
+//!   was acknowledged is on a voter that stays. The exception is a lone voter that drains: its only
+//!   successor takes over.
+//! - A voter that stops in an orderly way gives up its vote before ([`voters_after_shutdown`]) if
+//!   somebody can take its place, or if too few of the others would be left to make changes.
 //!
 //! # Why three do not become one by themselves
-//! With two of three dead nothing can be changed: a majority has to agree to every change, that of the voters too. With
-//! one of three dead, two still agree, and could make one of them the only voter. That would survive the loss of the
-//! other, but it gives up the dead one's copy for good and leaves everything on one disk, while the dead one is most
-//! often back in a minute. So a group of three stays one of three while nobody can take the place of the missing one.
-//! It shrinks only when the operator removes a voter ([`without`]), and then to its leader, whose log is the one that is
-//! known to be complete. A group of five shrinks to three by itself: three that live lose nothing by that.
+//! With two of three dead nothing can be changed: a majority has to agree to every change, that of
+//! the voters too. With one of three dead, two still agree, and could make one of them the only
+//! voter. That would survive the loss of the other, but it gives up the dead one's copy for good
+//! and leaves everything on one disk, while the dead one is most often back in a minute. So a group
+//! of three stays one of three while nobody can take the place of the missing one. It shrinks only
+//! when the operator removes a voter ([`voters_after_removal`]), and then to its leader, whose log
+//! is the one that is known to be complete. A group of five shrinks to three by itself: three that
+//! live lose nothing by that.
 
 #[cfg(test)]
 mod tests;
@@ -30,20 +33,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long a voter must have been dead before it is replaced: a restart takes less.
-pub const DEAD_AFTER: Duration = Duration::from_secs(30);
+pub const VOTER_DEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// By how many log entries a member may be behind and still count as having caught up: a busy leader is always a few
 /// ahead.
-pub const CAUGHT_UP: u64 = 256;
+pub const MAX_VOTER_LAG: u64 = 256;
 /// The most voters that are of use.
-const MOST: usize = 5;
+const MAX_VOTERS: usize = 5;
 
 /// A gateway, as far as its vote is concerned.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Candidate {
+pub struct VoterCandidate {
     /// The gateway.
     pub node: NodeId,
     /// It has the role `gateway`; any other never votes.
-    pub signs: bool,
+    pub is_signer: bool,
     /// It answers.
     pub alive: bool,
     /// It says that it is not ready: it starts or stops, or its disk fails. It keeps a vote that it has, and gets none.
@@ -58,16 +61,19 @@ pub struct Candidate {
     pub dead_for: Option<Duration>,
 }
 
-impl Candidate {
+impl VoterCandidate {
     /// May go on voting.
-    fn stays(&self) -> bool {
-        let dead = !self.alive && self.dead_for.is_some_and(|time| time >= DEAD_AFTER);
-        self.signs && !self.draining && !dead
+    fn may_keep_vote(&self) -> bool {
+        let dead = !self.alive && self.dead_for.is_some_and(|time| time >= VOTER_DEAD_TIMEOUT);
+        self.is_signer && !self.draining && !dead
     }
 
     /// May be given a vote.
-    fn ready(&self) -> bool {
-        self.alive && !self.unready && self.stays() && self.behind.is_some_and(|behind| behind <= CAUGHT_UP)
+    fn is_eligible(&self) -> bool {
+        self.alive
+            && !self.unready
+            && self.may_keep_vote()
+            && self.behind.is_some_and(|behind| behind <= MAX_VOTER_LAG)
     }
 }
 
@@ -77,9 +83,9 @@ impl Candidate {
 /// call with the result goes on.
 pub(crate) fn choose_voters(
     current: &BTreeSet<NodeId>,
-    candidates: &[Candidate],
+    candidates: &[VoterCandidate],
 ) -> Option<BTreeSet<NodeId>> {
-    let pool = Pool::new(current, candidates);
+    let pool = VoterPool::new(current, candidates);
     let size = pool.size(current.len());
     let chosen = pool.fill(size);
     (!chosen.is_empty() && chosen != *current).then_some(chosen)
@@ -89,20 +95,20 @@ pub(crate) fn choose_voters(
 /// as many as make an odd number, `leader` among them.
 ///
 /// `None` when nobody could vote.
-pub(crate) fn without(
+pub(crate) fn voters_after_removal(
     current: &BTreeSet<NodeId>,
     gone: NodeId,
     leader: NodeId,
-    candidates: &[Candidate],
+    candidates: &[VoterCandidate],
 ) -> Option<BTreeSet<NodeId>> {
     let mut rest = current.clone();
     rest.remove(&gone);
-    let others: Vec<Candidate> =
+    let others: Vec<VoterCandidate> =
         candidates.iter().filter(|candidate| candidate.node != gone).cloned().collect();
-    let pool = Pool::new(&rest, &others);
+    let pool = VoterPool::new(&rest, &others);
     let mut chosen = rest.iter().copied().filter(|&node| node == leader).collect::<BTreeSet<_>>();
     // those that vote already come first, so there is one too many only if nobody new was found
-    let voting = current.len().min(MOST);
+    let voting = current.len().min(MAX_VOTERS);
     let size = if voting.is_multiple_of(2) { voting - 1 } else { voting };
     pool.pick(&mut chosen, size);
     if chosen.len().is_multiple_of(2) {
@@ -123,57 +129,59 @@ pub(crate) fn without(
 ///
 /// `None` when `leaving` had better keep its vote: it has none, nobody is ready, or the other voters can make changes without
 /// it, and nobody could take its place. Then it votes again as soon as it is back.
-pub fn successors(
+pub fn voters_after_shutdown(
     current: &BTreeSet<NodeId>,
     leaving: NodeId,
-    candidates: &[Candidate],
+    candidates: &[VoterCandidate],
 ) -> Option<BTreeSet<NodeId>> {
-    let ready: Vec<Candidate> =
-        candidates.iter().filter(|one| one.node != leaving && one.ready()).cloned().collect();
+    let ready: Vec<VoterCandidate> =
+        candidates.iter().filter(|one| one.node != leaving && one.is_eligible()).cloned().collect();
     let odd = |count: usize| count.saturating_sub(usize::from(count.is_multiple_of(2)));
     let voting: BTreeSet<NodeId> =
         ready.iter().map(|one| one.node).filter(|node| current.contains(node)).collect();
-    let (whole, most) = (odd(current.len()).min(MOST), odd(ready.len()));
+    let (whole, most) = (odd(current.len()).min(MAX_VOTERS), odd(ready.len()));
     let suffice = voting.len() * 2 > current.len();
     if !current.contains(&leaving) || most < whole && suffice {
         return None;
     }
     let mut chosen = BTreeSet::new();
-    Pool::new(&voting, &ready).pick(&mut chosen, whole.min(most));
+    VoterPool::new(&voting, &ready).pick(&mut chosen, whole.min(most));
     (!chosen.is_empty()).then_some(chosen)
 }
 
 /// Everybody who can vote, the best first.
-struct Pool<'a> {
+struct VoterPool<'a> {
     /// Voters that stay, then whoever is ready, then voters that live and should go, then the others.
-    order: Vec<&'a Candidate>,
+    order: Vec<&'a VoterCandidate>,
     /// Voters that are no gateways any more.
     unknown: Vec<NodeId>,
     stay: usize,
     ready: usize,
     /// The voters that live, those first that stay.
-    living: Vec<NodeId>,
+    alive: Vec<NodeId>,
 }
 
-impl<'a> Pool<'a> {
-    fn new(current: &BTreeSet<NodeId>, candidates: &'a [Candidate]) -> Self {
-        let known: BTreeMap<NodeId, &Candidate> =
+impl<'a> VoterPool<'a> {
+    fn new(current: &BTreeSet<NodeId>, candidates: &'a [VoterCandidate]) -> Self {
+        let known: BTreeMap<NodeId, &VoterCandidate> =
             candidates.iter().map(|candidate| (candidate.node, candidate)).collect();
-        let rank = |candidate: &Candidate| match (current.contains(&candidate.node), candidate.stays()) {
-            (true, true) => Some(u8::from(!candidate.alive)),
-            (true, false) => Some(if candidate.alive { 3 } else { 4 }),
-            (false, _) => candidate.ready().then_some(2),
-        };
-        let mut ranked: Vec<(u8, &Candidate)> =
+        let rank =
+            |candidate: &VoterCandidate| match (current.contains(&candidate.node), candidate.may_keep_vote())
+            {
+                (true, true) => Some(u8::from(!candidate.alive)),
+                (true, false) => Some(if candidate.alive { 3 } else { 4 }),
+                (false, _) => candidate.is_eligible().then_some(2),
+            };
+        let mut ranked: Vec<(u8, &VoterCandidate)> =
             known.values().filter_map(|&candidate| Some((rank(candidate)?, candidate))).collect();
         ranked.sort_by_key(|(rank, candidate)| (*rank, candidate.node));
         let count = |ranks: &[u8]| ranked.iter().filter(|(rank, _)| ranks.contains(rank)).count();
         let (stay, ready) = (count(&[0, 1]), count(&[2]));
-        let living = ranked.iter().filter(|(rank, _)| matches!(rank, 0 | 3));
-        let living = living.map(|(_, candidate)| candidate.node).collect();
+        let alive = ranked.iter().filter(|(rank, _)| matches!(rank, 0 | 3));
+        let alive = alive.map(|(_, candidate)| candidate.node).collect();
         let order = ranked.into_iter().map(|(_, candidate)| candidate).collect();
         let unknown = current.iter().copied().filter(|node| !known.contains_key(node)).collect();
-        Self { order, unknown, stay, ready, living }
+        Self { order, unknown, stay, ready, alive }
     }
 
     /// How many should vote, of a group that has `now`.
@@ -182,25 +190,25 @@ impl<'a> Pool<'a> {
             0 => 0,
             1 | 2 => 1,
             3 | 4 => 3,
-            _ => MOST,
+            _ => MAX_VOTERS,
         };
         if now == 0 || wanted >= now {
             return wanted;
         }
         // an even group comes of a change that was cut short
         if now.is_multiple_of(2) {
-            return wanted.max(now - 1).min(MOST);
+            return wanted.max(now - 1).min(MAX_VOTERS);
         }
         let keeps = wanted < 3 || wanted < self.stay;
-        if now <= MOST && keeps { now } else { wanted.max(3) }
+        if now <= MAX_VOTERS && keeps { now } else { wanted.max(3) }
     }
 
     /// The `size` best, with enough of the voters that live.
     fn fill(&self, size: usize) -> BTreeSet<NodeId> {
-        let living = self.living.len();
+        let alive = self.alive.len();
         // a lone voter may hand over to its only successor
-        let may_go = if living == 1 && self.stay == 0 && self.ready > 0 { 1 } else { living / 2 };
-        let mut chosen = self.living[..living - may_go].iter().copied().collect::<BTreeSet<_>>();
+        let may_go = if alive == 1 && self.stay == 0 && self.ready > 0 { 1 } else { alive / 2 };
+        let mut chosen = self.alive[..alive - may_go].iter().copied().collect::<BTreeSet<_>>();
         let size = if chosen.len() > size { chosen.len() | 1 } else { size };
         self.pick(&mut chosen, size);
         chosen

@@ -1,64 +1,65 @@
 //! How long an endpoint takes, as far as it is known.
 
-use crate::pair::is_worse;
+use crate::power_of_two::is_worse;
 use std::time::{Duration, Instant};
 
 /// What a new sample counts that is above the estimate: bad news is believed sooner.
-const UP: f64 = 0.5;
+const ALPHA_UP: f64 = 0.5;
 /// What one counts that is below it.
-const DOWN: f64 = 0.3;
+const ALPHA_DOWN: f64 = 0.3;
 /// Without samples, an estimate comes near the best one of others with a time constant, so that a slow endpoint is tried again: first
 /// with this one, in seconds.
-const FORGET_FIRST: f64 = 0.05;
+const MIN_DECAY: f64 = 0.05;
 /// The time constant doubles each time that a slow endpoint is found to be slow still, up to this, in seconds.
-const FORGET_LAST: f64 = 3.0;
+const MAX_DECAY: f64 = 3.0;
 
 /// A moving estimate of a time, in seconds.
 ///
 /// Each sample counts as the median of itself and the last two: one that waited for a scheduler or a lost packet says nothing of
 /// the endpoint. After a pause one counts as it is, and what was before is forgotten.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Latency {
+pub(crate) struct LatencyEstimate {
     estimate: f64,
     /// The last samples, the newest first.
     last: [f64; 2],
     /// How many of `last` there are.
     count: u8,
     at: Option<Instant>,
-    forget: f64,
+    decay: f64,
 }
 
-impl Default for Latency {
+impl Default for LatencyEstimate {
     fn default() -> Self {
-        Self { estimate: 0.0, last: [0.0; 2], count: 0, at: None, forget: FORGET_FIRST }
+        Self { estimate: 0.0, last: [0.0; 2], count: 0, at: None, decay: MIN_DECAY }
     }
 }
 
-impl Latency {
+impl LatencyEstimate {
     /// Takes note that it took `took`, when the best of all candidates takes `best`, in seconds.
-    pub(crate) fn sample(&mut self, took: Duration, best: f64, now: Instant) {
-        let took = took.as_secs_f64();
-        if self.at.is_none_or(|at| now.saturating_duration_since(at).as_secs_f64() > self.forget) {
+    pub(crate) fn sample(&mut self, elapsed: Duration, best: f64, now: Instant) {
+        let elapsed = elapsed.as_secs_f64();
+        if self.at.is_none_or(|at| now.saturating_duration_since(at).as_secs_f64() > self.decay) {
             self.count = 0;
-            self.estimate = took;
-            if is_worse(took, best) {
-                self.forget = (self.forget * 2.0).min(FORGET_LAST);
+            self.estimate = elapsed;
+            if is_worse(elapsed, best) {
+                self.decay = (self.decay * 2.0).min(MAX_DECAY);
             }
         } else {
-            let counts = if self.count < 2 { took.min(self.last[0]) } else { median(took, self.last) };
-            let part = if counts > self.estimate { UP } else { DOWN };
-            self.estimate += (counts - self.estimate) * part;
+            let filtered =
+                if self.count < 2 { elapsed.min(self.last[0]) } else { median(elapsed, self.last) };
+            let alpha = if filtered > self.estimate { ALPHA_UP } else { ALPHA_DOWN };
+            self.estimate += (filtered - self.estimate) * alpha;
         }
-        if !is_worse(took, best) {
-            self.forget = FORGET_FIRST;
+        if !is_worse(elapsed, best) {
+            self.decay = MIN_DECAY;
         }
-        self.last = [took, self.last[0]];
+        self.last = [elapsed, self.last[0]];
         self.count = (self.count + 1).min(2);
         self.at = Some(now);
     }
 
     /// The estimate as it was at the last sample, if there was one.
-    pub(crate) fn known(&self) -> Option<f64> {
+    pub(crate) fn last_estimate(&self) -> Option<f64> {
         self.at.map(|_| self.estimate)
     }
 
@@ -66,7 +67,7 @@ impl Latency {
     pub(crate) fn estimate(&self, best: f64, now: Instant) -> f64 {
         let Some(at) = self.at else { return best };
         let unused = now.saturating_duration_since(at).as_secs_f64();
-        best + (self.estimate - best) * (-unused / self.forget).exp()
+        best + (self.estimate - best) * (-unused / self.decay).exp()
     }
 
     /// Forgets everything.
@@ -91,7 +92,7 @@ mod tests {
 
     #[test]
     fn one_outlier_says_nothing_and_two_do() {
-        let (mut latency, mut now) = (Latency::default(), Instant::now());
+        let (mut latency, mut now) = (LatencyEstimate::default(), Instant::now());
         for _ in 0..5 {
             latency.sample(ms(5), BEST, now);
             now += ms(10);
@@ -103,14 +104,14 @@ mod tests {
     }
 
     /// When the endpoint, which is slow at `now`, is taken for as good as others again.
-    fn retried(latency: &Latency, now: Instant) -> Duration {
+    fn retried(latency: &LatencyEstimate, now: Instant) -> Duration {
         let like_others = |wait: &u64| !is_worse(latency.estimate(BEST, now + ms(*wait)), BEST);
         ms((0..100_000).step_by(10).find(like_others).unwrap())
     }
 
     #[test]
     fn a_slow_one_is_tried_again_soon_and_then_later_and_later() {
-        let (mut latency, mut now) = (Latency::default(), Instant::now());
+        let (mut latency, mut now) = (LatencyEstimate::default(), Instant::now());
         let mut waits = Vec::new();
         for _ in 0..8 {
             latency.sample(ms(50), BEST, now);
@@ -128,7 +129,7 @@ mod tests {
 
     #[test]
     fn what_is_not_known_is_taken_for_the_best() {
-        assert!((Latency::default().estimate(BEST, Instant::now()) - BEST).abs() < 1e-9);
-        assert_eq!(Latency::default().known(), None);
+        assert!((LatencyEstimate::default().estimate(BEST, Instant::now()) - BEST).abs() < 1e-9);
+        assert_eq!(LatencyEstimate::default().last_estimate(), None);
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The settings of a [`Balancer`](crate::Balancer).
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Settings {
+pub struct BalancerSettings {
     /// So many failures of an endpoint in a row eject it; at least 1. Where an application refuses, one is enough.
     pub consecutive_failures: u32,
     /// For how long an endpoint is ejected first. It doubles with each further ejection.
@@ -23,7 +23,7 @@ pub struct Settings {
     pub return_time: Duration,
 }
 
-impl Default for Settings {
+impl Default for BalancerSettings {
     fn default() -> Self {
         Self {
             consecutive_failures: 3,

@@ -13,12 +13,12 @@ pub fn split(capacities: &[f64]) -> Vec<f64> {
             share
         })
         .collect();
-    fill_up(&mut shares);
+    normalize(&mut shares);
     shares
 }
 
 /// Makes `shares` add up to 1, in proportion.
-pub(crate) fn fill_up(shares: &mut [f64]) {
+pub(crate) fn normalize(shares: &mut [f64]) {
     let total: f64 = shares.iter().sum();
     if total > 0.0 {
         shares.iter_mut().for_each(|share| *share /= total);

@@ -7,15 +7,15 @@ use std::time::Duration;
 pub const UNKNOWN_PATH: u8 = u8::MAX;
 
 /// Each class of paths is so many times longer than the one before.
-const STEP: f64 = 1.5;
+const CLASS_RATIO: f64 = 1.5;
 /// The shortest path that is told apart from none, in seconds.
-const SHORTEST: f64 = 0.001;
+const MIN_RTT: f64 = 0.001;
 /// A path keeps its class until it is so many classes away from its middle: half a class would be the border.
-const KEPT: f64 = 0.8;
+const HYSTERESIS: f64 = 0.8;
 
 /// How near a candidate is, and how much its offer is worth; the smallest is best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Tier {
+pub struct LocalityTier {
     /// The link to the offering cluster is silent.
     pub stale: bool,
     /// A last resort: nobody knows which endpoint it leads to, although endpoints are known.
@@ -26,10 +26,10 @@ pub struct Tier {
     pub path: u8,
 }
 
-impl Tier {
+impl LocalityTier {
     /// The tier of what runs at `place`, seen from `own`, over a path of class `path`.
-    pub fn new(own: &Locality, place: &Locality, path: u8) -> Self {
-        let distance = own.distance(place);
+    pub fn new(own: &Locality, locality: &Locality, path: u8) -> Self {
+        let distance = own.distance(locality);
         Self { stale: false, last_resort: false, distance, path: if distance < 2 { 0 } else { path } }
     }
 
@@ -48,9 +48,9 @@ impl Tier {
 /// The class of a path with the round-trip time `rtt`, which was `before`: paths of one class are taken for equally long. Each is half
 /// as long again as the last one. A path near the border of two classes stays in the one that it is in.
 pub fn path_class(before: Option<u8>, rtt: Duration) -> u8 {
-    let exact = (rtt.as_secs_f64().max(SHORTEST) / SHORTEST).ln() / STEP.ln();
+    let exact = (rtt.as_secs_f64().max(MIN_RTT) / MIN_RTT).ln() / CLASS_RATIO.ln();
     if let Some(before) = before.filter(|before| *before != UNKNOWN_PATH)
-        && (exact - f64::from(before)).abs() <= KEPT
+        && (exact - f64::from(before)).abs() <= HYSTERESIS
     {
         return before;
     }
@@ -64,8 +64,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn tier(stale: bool, last_resort: bool, distance: u8, path: u8) -> Tier {
-        Tier { stale, last_resort, distance, path }
+    fn tier(stale: bool, last_resort: bool, distance: u8, path: u8) -> LocalityTier {
+        LocalityTier { stale, last_resort, distance, path }
     }
 
     #[test]
@@ -79,7 +79,7 @@ mod tests {
             tier(true, false, 0, 0),
         ];
         assert!(order.is_sorted());
-        let kinds = order.map(Tier::kind);
+        let kinds = order.map(LocalityTier::kind);
         assert_eq!(kinds, ["zone", "region", "remote", "remote", "last-resort", "stale"]);
     }
 
@@ -87,8 +87,8 @@ mod tests {
     fn a_path_counts_only_elsewhere() {
         let place = |region: &str, zone: &str| Locality { region: region.into(), zone: zone.into() };
         let own = place("east", "1");
-        assert_eq!(Tier::new(&own, &place("east", "2"), 9), tier(false, false, 1, 0));
-        assert_eq!(Tier::new(&own, &place("west", "1"), 9), tier(false, false, 2, 9));
+        assert_eq!(LocalityTier::new(&own, &place("east", "2"), 9), tier(false, false, 1, 0));
+        assert_eq!(LocalityTier::new(&own, &place("west", "1"), 9), tier(false, false, 2, 9));
     }
 
     proptest! {

@@ -6,8 +6,8 @@
 //! is bound to an interface cannot answer, over IPv6, who sends from an address of another. So an application that binds an IPv6 address
 //! of this host other than `::1` before it connects to a virtual one is served over UDP, but not over TCP.
 
-use crate::error::SocketError;
-use crate::socket::{bind_virtual, make_room, open};
+use crate::error::CaptureSocketError;
+use crate::socket::{bind_virtual, grow_receive_buffer, open};
 use socket2::{SockFilter, Type};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
@@ -18,12 +18,16 @@ const BACKLOG: i32 = 4096;
 ///
 /// # Errors
 /// There is no local route to it, the port is taken or needs a privilege, or the system refuses a socket.
-pub fn bind_tcp(addr: SocketAddr) -> Result<TcpListener, SocketError> {
+pub fn bind_tcp(addr: SocketAddr) -> Result<TcpListener, CaptureSocketError> {
     let socket = open(addr, Type::STREAM)?;
     let bound = socket.bind_device(Some(b"lo"));
-    bound.map_err(|source| SocketError::System { what: "bind to loopback", addr, source })?;
+    bound.map_err(|source| CaptureSocketError::System { what: "bind to loopback", addr, source })?;
     bind_virtual(&socket, addr)?;
-    socket.listen(BACKLOG).map_err(|source| SocketError::System { what: "listen on", addr, source })?;
+    socket.listen(BACKLOG).map_err(|source| CaptureSocketError::System {
+        what: "listen on",
+        addr,
+        source,
+    })?;
     Ok(socket.into())
 }
 
@@ -31,11 +35,11 @@ pub fn bind_tcp(addr: SocketAddr) -> Result<TcpListener, SocketError> {
 ///
 /// # Errors
 /// As for [`bind_tcp`].
-pub fn bind_udp(addr: SocketAddr) -> Result<UdpSocket, SocketError> {
+pub fn bind_udp(addr: SocketAddr) -> Result<UdpSocket, CaptureSocketError> {
     let socket = open(addr, Type::DGRAM)?;
     let attached = socket.attach_filter(&FROM_LOOPBACK);
-    attached.map_err(|source| SocketError::System { what: "set up", addr, source })?;
-    make_room(&socket, addr);
+    attached.map_err(|source| CaptureSocketError::System { what: "set up", addr, source })?;
+    grow_receive_buffer(&socket, addr);
     bind_virtual(&socket, addr)?;
     Ok(socket.into())
 }

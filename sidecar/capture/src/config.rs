@@ -1,12 +1,12 @@
 //! What is to be captured, complete and checked. Reading it from flags is in `options`; nothing here touches the host.
 
-mod accounts;
+mod host_info;
 mod options;
 mod ports;
 
-pub use accounts::{Accounts, System};
+pub use host_info::{HostInfo, LocalHost};
 pub use options::CaptureOptions;
-pub use ports::Ports;
+pub use ports::PortRanges;
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
@@ -64,7 +64,7 @@ impl FromStr for CaptureMode {
 /// What becomes of plain traffic from other hosts to a port that the workload serves in the mesh.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Inbound {
+pub enum InboundMode {
     /// It reaches the application.
     #[default]
     Pass,
@@ -82,23 +82,23 @@ pub struct CaptureConfig {
     /// Whether a process without privilege may bind ports below 1024 from then on.
     pub unprivileged_ports: bool,
     /// By which means.
-    pub means: Means,
+    pub method: CaptureMethod,
 }
 
 /// The means of capture, with what belongs to each only.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Means {
+pub enum CaptureMethod {
     /// Rules.
-    Redirect(Box<Redirect>),
+    Redirect(Box<RedirectConfig>),
     /// Local routes.
-    Vip(Option<ResolvConf>),
+    Vip(Option<ResolvConfOverride>),
     /// None.
     Listen,
 }
 
 /// What the rules select.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Redirect {
+pub struct RedirectConfig {
     /// The users that the sidecar runs as: what they send is left alone.
     pub uids: Vec<u32>,
     /// The groups that the sidecar runs as, the same.
@@ -112,34 +112,34 @@ pub struct Redirect {
     /// Where DNS questions are led to, on loopback.
     pub dns_port: u16,
     /// The ports that TCP is captured to; empty means all.
-    pub include_ports: Ports,
+    pub include_ports: PortRanges,
     /// The ports that nothing is captured to; 53 leaves DNS alone.
-    pub exclude_ports: Ports,
+    pub exclude_ports: PortRanges,
     /// The destinations that TCP is captured to.
-    pub include: Networks,
+    pub include: IpNetworks,
     /// The destinations that TCP is not captured to. DNS is: the resolver is often in such a network, and asking the sidecar instead
     /// is what makes names of the mesh work.
-    pub exclude: Networks,
+    pub exclude: IpNetworks,
     /// What becomes of plain traffic to served ports.
-    pub inbound: Inbound,
+    pub inbound: InboundMode,
     /// From where plain traffic to served ports reaches the application all the same.
-    pub inbound_from: Networks,
+    pub inbound_from: IpNetworks,
     /// The TCP ports that the workload serves.
-    pub served_tcp: Ports,
+    pub served_tcp: PortRanges,
     /// The UDP ports that the workload serves.
-    pub served_udp: Ports,
+    pub served_udp: PortRanges,
 }
 
 /// Destinations by network, aggregated.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Networks {
+pub struct IpNetworks {
     /// IPv4 networks.
     pub v4: Vec<Ipv4Net>,
     /// IPv6 networks.
     pub v6: Vec<Ipv6Net>,
 }
 
-impl Networks {
+impl IpNetworks {
     /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.v4.is_empty() && self.v6.is_empty()
@@ -148,7 +148,7 @@ impl Networks {
 
 /// A `resolv.conf` that is to name the sidecar.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ResolvConf {
+pub struct ResolvConfOverride {
     /// The file.
     pub path: PathBuf,
     /// Where the sidecar answers DNS, on port 53.
@@ -158,10 +158,10 @@ pub struct ResolvConf {
 impl CaptureConfig {
     /// The mode that this is of.
     pub fn mode(&self) -> CaptureMode {
-        match self.means {
-            Means::Redirect(_) => CaptureMode::Redirect,
-            Means::Vip(_) => CaptureMode::Vip,
-            Means::Listen => CaptureMode::Listen,
+        match self.method {
+            CaptureMethod::Redirect(_) => CaptureMode::Redirect,
+            CaptureMethod::Vip(_) => CaptureMode::Vip,
+            CaptureMethod::Listen => CaptureMode::Listen,
         }
     }
 }

@@ -19,36 +19,36 @@ pub enum CaptureError {
     #[error(
         "changing the network of this host or container needs CAP_NET_ADMIN: run it as root, in systemd with ExecStartPre=+, \
          in Kubernetes in an init container with securityContext.capabilities.add: [NET_ADMIN]{}",
-        because(.said)
+        stderr_suffix(.stderr)
     )]
     NotPermitted {
         /// What a program said; empty if it was not even tried.
-        said: String,
+        stderr: String,
     },
     /// The kernel cannot do what a rule asks for.
     #[error(
         "this kernel has no {feature} (module {module}): load it with `modprobe {module}` on the host, or use --capture vip, \
-         which needs no rules; nft says: {said}"
+         which needs no rules; nft says: {stderr}"
     )]
-    KernelLacks {
+    MissingKernelFeature {
         /// What is missing, in words.
         feature: &'static str,
         /// The module that would have it.
         module: &'static str,
         /// What `nft` said.
-        said: String,
+        stderr: String,
     },
     /// A program failed.
-    #[error("`{command}` failed: {said}")]
+    #[error("`{command}` failed: {stderr}")]
     Failed {
         /// The program with its arguments.
         command: String,
         /// What it wrote to standard error.
-        said: String,
+        stderr: String,
     },
     /// A program could not be run.
     #[error("cannot run `{command}`: {source}")]
-    NotRun {
+    Spawn {
         /// The program with its arguments.
         command: String,
         /// Why.
@@ -79,8 +79,8 @@ pub enum CaptureError {
     },
 }
 
-fn because(said: &str) -> String {
-    if said.is_empty() { String::new() } else { format!("; it was refused: {said}") }
+fn stderr_suffix(stderr: &str) -> String {
+    if stderr.is_empty() { String::new() } else { format!("; it was refused: {stderr}") }
 }
 
 impl CaptureError {
@@ -89,8 +89,8 @@ impl CaptureError {
         match self {
             Self::ToolMissing { .. } => "tool_missing",
             Self::NotPermitted { .. } => "not_permitted",
-            Self::KernelLacks { .. } => "kernel_lacks",
-            Self::Failed { .. } | Self::NotRun { .. } => "command_failed",
+            Self::MissingKernelFeature { .. } => "kernel_lacks",
+            Self::Failed { .. } | Self::Spawn { .. } => "command_failed",
             Self::Sysctl { .. } => "sysctl_failed",
             Self::File { .. } => "file_failed",
         }
@@ -99,7 +99,7 @@ impl CaptureError {
 
 /// A socket for captured traffic could not be had.
 #[derive(Debug, thiserror::Error)]
-pub enum SocketError {
+pub enum CaptureSocketError {
     /// The process may not have a transparent socket.
     #[error(
         "redirected UDP needs CAP_NET_RAW or CAP_NET_ADMIN, which this process has not ({addr}: {source}): grant one of them \
@@ -150,7 +150,7 @@ pub enum SocketError {
     },
 }
 
-impl SocketError {
+impl CaptureSocketError {
     /// The stable name of this error in logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {

@@ -5,19 +5,19 @@ mod leftover;
 mod record;
 mod resolv_conf;
 mod tools;
-mod unprivileged;
+mod unprivileged_ports;
 
 use crate::config::CaptureConfig;
 use crate::error::CaptureError;
-use crate::plan::{Plan, Route, TABLE};
+use crate::plan::{CapturePlan, LocalRoute, TABLE};
 use leftover::Leftover;
-use record::Record;
+use record::InstallRecord;
 use rustix::thread::{CapabilitySet, capabilities};
-use tools::{Answer, run};
+use tools::{ToolOutput, run};
 
 /// One thing that a plan installs, or that another one has left.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
+pub struct CaptureFinding {
     /// What it is.
     pub what: String,
     /// Whether it belongs to the configuration.
@@ -28,7 +28,7 @@ pub struct Finding {
 
 /// What an installation has changed, a line each.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Changes {
+pub struct CaptureChanges {
     /// What an earlier configuration had installed, and this one does not need.
     pub removed: Vec<String>,
     /// What is there now; it may have been before.
@@ -40,10 +40,10 @@ pub struct Changes {
 /// # Errors
 /// The caller may not, a tool or a feature of the kernel is missing, or a file cannot be changed. What was done until then stays;
 /// [`remove`] takes it away.
-pub fn install(config: &CaptureConfig) -> Result<Changes, CaptureError> {
-    let plan = Plan::new(config);
+pub fn install(config: &CaptureConfig) -> Result<CaptureChanges, CaptureError> {
+    let plan = CapturePlan::new(config);
     if !plan.nft_script.is_empty() || !plan.commands.is_empty() {
-        may_change_the_network()?;
+        require_net_admin()?;
     }
     if !plan.nft_script.is_empty() {
         tools::find("nft")?;
@@ -51,15 +51,15 @@ pub fn install(config: &CaptureConfig) -> Result<Changes, CaptureError> {
     if !plan.commands.is_empty() {
         tools::find("ip")?;
     }
-    let removed = match clear(&plan) {
+    let removed = match remove_leftovers(&plan) {
         // who may not install rules and needs none has none to remove
         Err(CaptureError::NotPermitted { .. }) => Vec::new(),
         removed => removed?,
     };
-    Ok(Changes { removed, installed: carry_out(&plan)? })
+    Ok(CaptureChanges { removed, installed: apply_plan(&plan)? })
 }
 
-fn carry_out(plan: &Plan) -> Result<Vec<String>, CaptureError> {
+fn apply_plan(plan: &CapturePlan) -> Result<Vec<String>, CaptureError> {
     let mut done = Vec::new();
     // routes first: with rules and without them, virtual addresses would be unreachable for a moment
     for (command, route) in plan.commands.iter().zip(&plan.routes) {
@@ -69,18 +69,18 @@ fn carry_out(plan: &Plan) -> Result<Vec<String>, CaptureError> {
     if !plan.nft_script.is_empty() {
         tools::nft(&plan.nft_script)?;
         done.push(table_name());
-        if let Err(error) = tools::nft(&plan.nft_addition) {
+        if let Err(error) = tools::nft(&plan.nft_optional_script) {
             tracing::warn!(%error, "the sidecar's own traffic cannot be tracked apart from the application's: now and then a DNS question goes the other's way");
         }
     }
     if plan.unprivileged_ports || plan.resolv_conf.is_some() {
-        let mut record = Record::load()?;
+        let mut record = InstallRecord::load()?;
         if plan.unprivileged_ports {
-            unprivileged::open(&mut record)?;
-            done.push(unprivileged::NAME.to_owned());
+            unprivileged_ports::open(&mut record)?;
+            done.push(unprivileged_ports::NAME.to_owned());
         }
         if let Some(conf) = &plan.resolv_conf {
-            resolv_conf::point(conf, &mut record)?;
+            resolv_conf::install(conf, &mut record)?;
             done.push(resolv_conf::name(conf));
         }
     }
@@ -93,15 +93,15 @@ fn carry_out(plan: &Plan) -> Result<Vec<String>, CaptureError> {
 /// # Errors
 /// The caller may not, or the system refuses. It goes as far as it gets, and can be called again.
 pub fn remove() -> Result<Vec<String>, CaptureError> {
-    clear(&Plan::default())
+    remove_leftovers(&CapturePlan::default())
 }
 
 /// Removes what is installed and not in `plan`.
-fn clear(plan: &Plan) -> Result<Vec<String>, CaptureError> {
-    may_change_the_network()?;
-    let mut record = Record::load()?;
+fn remove_leftovers(plan: &CapturePlan) -> Result<Vec<String>, CaptureError> {
+    require_net_admin()?;
+    let mut record = InstallRecord::load()?;
     let mut done = Vec::new();
-    for leftover in leftover::beside(plan, &record)? {
+    for leftover in leftover::find(plan, &record)? {
         if leftover.remove(&mut record)? {
             done.push(leftover.to_string());
         }
@@ -114,32 +114,32 @@ fn clear(plan: &Plan) -> Result<Vec<String>, CaptureError> {
 ///
 /// # Errors
 /// The caller may not look, or a tool is missing.
-pub fn inspect(config: &CaptureConfig) -> Result<Vec<Finding>, CaptureError> {
-    let plan = Plan::new(config);
+pub fn inspect(config: &CaptureConfig) -> Result<Vec<CaptureFinding>, CaptureError> {
+    let plan = CapturePlan::new(config);
     let mut findings = Vec::new();
-    let mut found = |what: String, installed| findings.push(Finding { what, wanted: true, installed });
+    let mut found = |what: String, installed| findings.push(CaptureFinding { what, wanted: true, installed });
     for route in &plan.routes {
         found(route_name(route), is_routed(route)?);
     }
     if !plan.nft_script.is_empty() {
-        may_change_the_network()?;
+        require_net_admin()?;
         let table = table()?.unwrap_or_default();
-        for mark in &plan.marks {
+        for mark in &plan.rule_comments {
             found(format!("rule: {mark}"), table.contains(&format!("comment \"{mark}\"")));
         }
     }
     if plan.unprivileged_ports {
-        found(unprivileged::NAME.to_owned(), unprivileged::is_open()?);
+        found(unprivileged_ports::NAME.to_owned(), unprivileged_ports::is_open()?);
     }
     if let Some(conf) = &plan.resolv_conf {
-        found(resolv_conf::name(conf), resolv_conf::points(conf)?);
+        found(resolv_conf::name(conf), resolv_conf::is_installed(conf)?);
     }
-    let left = match leftover::beside(&plan, &Record::load()?) {
+    let left = match leftover::find(&plan, &InstallRecord::load()?) {
         Err(CaptureError::NotPermitted { .. }) => Vec::new(),
         left => left?,
     };
     let left = left.iter().filter(|leftover| leftover.is_in_use()).map(Leftover::to_string);
-    findings.extend(left.map(|what| Finding { what, wanted: false, installed: true }));
+    findings.extend(left.map(|what| CaptureFinding { what, wanted: false, installed: true }));
     Ok(findings)
 }
 
@@ -147,13 +147,13 @@ fn table_name() -> String {
     format!("nftables table {TABLE}")
 }
 
-fn route_name(route: &Route) -> String {
+fn route_name(route: &LocalRoute) -> String {
     format!("local route {}", route.network())
 }
 
-fn is_routed(route: &Route) -> Result<bool, CaptureError> {
-    let answer = run(&route.question(), None)?;
-    Ok(answer.ok && !answer.stdout.trim().is_empty())
+fn is_routed(route: &LocalRoute) -> Result<bool, CaptureError> {
+    let output = run(&route.show_command(), None)?;
+    Ok(output.ok && !output.stdout.trim().is_empty())
 }
 
 /// The listing of our table; `None` if there is none.
@@ -161,25 +161,25 @@ fn table() -> Result<Option<String>, CaptureError> {
     let mut command = vec!["nft".to_owned(), "list".to_owned(), "table".to_owned()];
     command.extend(TABLE.split(' ').map(str::to_owned));
     match run(&command, None)? {
-        Answer { ok: true, stdout, .. } => Ok(Some(stdout)),
-        answer if absent(&answer.stderr) => Ok(None),
-        answer => Err(tools::nft_error(&answer.stderr)),
+        ToolOutput { ok: true, stdout, .. } => Ok(Some(stdout)),
+        output if is_not_found(&output.stderr) => Ok(None),
+        output => Err(tools::nft_error(&output.stderr)),
     }
 }
 
 /// Whether a program says that what it was to remove or show is not there.
-fn absent(stderr: &str) -> bool {
+fn is_not_found(stderr: &str) -> bool {
     // a kernel without IPv6 has no such routes either, and one without nf_tables no such table
-    let said =
+    let needles =
         ["No such file or directory", "No such process", "Operation not supported", "Protocol not supported"];
-    said.iter().any(|said| stderr.contains(said))
+    needles.iter().any(|needles| stderr.contains(needles))
 }
 
 /// The tools say the same, but each in its own words, and some only half way through.
-fn may_change_the_network() -> Result<(), CaptureError> {
+fn require_net_admin() -> Result<(), CaptureError> {
     let mine = capabilities(None).map(|sets| sets.effective).unwrap_or(CapabilitySet::empty());
     if mine.contains(CapabilitySet::NET_ADMIN) {
         return Ok(());
     }
-    Err(CaptureError::NotPermitted { said: String::new() })
+    Err(CaptureError::NotPermitted { stderr: String::new() })
 }

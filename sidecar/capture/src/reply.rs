@@ -1,6 +1,6 @@
 //! Answers from virtual addresses: the application takes them for those of whom it asked.
 
-use crate::error::SocketError;
+use crate::error::CaptureSocketError;
 use crate::socket::{bind_virtual, open};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io::{self, ErrorKind, IoSlice};
@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 const UDP: u8 = 17;
 const UDP_HEADER: usize = 8;
 /// The longest headers: of IPv6 and UDP.
-const HEADERS: usize = 40 + UDP_HEADER;
+const MAX_HEADERS_LEN: usize = 40 + UDP_HEADER;
 const TTL: u8 = 64;
 
 /// Sends from the address that datagrams were for. Nobody reads from it: what is sent to that address comes to
@@ -30,8 +30,8 @@ impl ReplySocket {
     ///
     /// # Errors
     /// The system refuses a socket; or, without CAP_NET_RAW, there is no local route to the address, the port is taken or needs a privilege.
-    pub fn new(original: SocketAddr) -> Result<Self, SocketError> {
-        let failed = |source| SocketError::System { what: "open", addr: original, source };
+    pub fn new(original: SocketAddr) -> Result<Self, CaptureSocketError> {
+        let failed = |source| CaptureSocketError::System { what: "open", addr: original, source };
         // such a socket receives nothing
         let raw = Protocol::from(libc::IPPROTO_RAW);
         match Socket::new(Domain::for_address(original), Type::RAW, Some(raw)) {
@@ -56,8 +56,8 @@ impl ReplySocket {
     /// What the system says; [`ErrorKind::WouldBlock`] if there is no room.
     pub fn send_to(&self, payload: &[u8], to: SocketAddr) -> io::Result<()> {
         let Some(from) = self.from else { return self.socket.send_to(payload, &to.into()).map(drop) };
-        let mut room = [0; HEADERS];
-        let headers = headers(&mut room, from, to, payload).ok_or(ErrorKind::InvalidInput)?;
+        let mut buffer = [0; MAX_HEADERS_LEN];
+        let headers = headers(&mut buffer, from, to, payload).ok_or(ErrorKind::InvalidInput)?;
         // a port would be taken for a protocol
         let to = SocketAddr::new(to.ip(), 0);
         self.socket.send_to_vectored(&[IoSlice::new(headers), IoSlice::new(payload)], &to.into()).map(drop)
@@ -67,7 +67,7 @@ impl ReplySocket {
 /// Writes the headers of IP and UDP (RFC 791, RFC 8200, RFC 768) into `room`; `None` if the addresses are not of one family, or the payload is
 /// too long. The kernel adds the checksum of an IPv4 header.
 fn headers<'a>(
-    room: &'a mut [u8; HEADERS],
+    buffer: &'a mut [u8; MAX_HEADERS_LEN],
     from: SocketAddr,
     to: SocketAddr,
     payload: &[u8],
@@ -80,27 +80,27 @@ fn headers<'a>(
     let (ip, addresses) = match (from, to) {
         (SocketAddr::V4(from), SocketAddr::V4(to)) => {
             let total = length.checked_add(20)?;
-            room[0] = 0x45;
-            room[2..4].copy_from_slice(&total.to_be_bytes());
-            (room[8], room[9]) = (TTL, UDP);
-            room[12..16].copy_from_slice(&from.ip().octets());
-            room[16..20].copy_from_slice(&to.ip().octets());
+            buffer[0] = 0x45;
+            buffer[2..4].copy_from_slice(&total.to_be_bytes());
+            (buffer[8], buffer[9]) = (TTL, UDP);
+            buffer[12..16].copy_from_slice(&from.ip().octets());
+            buffer[16..20].copy_from_slice(&to.ip().octets());
             (20, 12..20)
         }
         (SocketAddr::V6(from), SocketAddr::V6(to)) => {
-            room[0] = 0x60;
-            room[4..6].copy_from_slice(&length.to_be_bytes());
-            (room[6], room[7]) = (UDP, TTL);
-            room[8..24].copy_from_slice(&from.ip().octets());
-            room[24..40].copy_from_slice(&to.ip().octets());
+            buffer[0] = 0x60;
+            buffer[4..6].copy_from_slice(&length.to_be_bytes());
+            (buffer[6], buffer[7]) = (UDP, TTL);
+            buffer[8..24].copy_from_slice(&from.ip().octets());
+            buffer[24..40].copy_from_slice(&to.ip().octets());
             (40, 8..40)
         }
         _ => return None,
     };
-    let sum = u64::from(UDP) + u64::from(length) + sum(&room[addresses]) + sum(&udp) + sum(payload);
+    let sum = u64::from(UDP) + u64::from(length) + sum(&buffer[addresses]) + sum(&udp) + sum(payload);
     udp[6..].copy_from_slice(&checksum(sum).to_be_bytes());
-    room[ip..ip + UDP_HEADER].copy_from_slice(&udp);
-    Some(&room[..ip + UDP_HEADER])
+    buffer[ip..ip + UDP_HEADER].copy_from_slice(&udp);
+    Some(&buffer[..ip + UDP_HEADER])
 }
 
 /// The sum of 16-bit words, the last of which may be half a one.
@@ -144,13 +144,13 @@ mod tests {
         for (from, to) in [("240.0.0.9:9001", "127.0.0.1:9001"), ("[fd9c::9]:53", "[::1]:40000")] {
             let (from, to) = (from.parse().unwrap(), to.parse().unwrap());
             for payload in [&b""[..], b"a", b"ab", &[0xff; 1401]] {
-                let mut room = [0; HEADERS];
-                let headers = headers(&mut room, from, to, payload).unwrap();
+                let mut buffer = [0; MAX_HEADERS_LEN];
+                let headers = headers(&mut buffer, from, to, payload).unwrap();
                 assert!(is_good(headers, payload), "{from} {payload:?}");
             }
-            assert!(headers(&mut [0; HEADERS], from, to, &[0; 65_535]).is_none());
+            assert!(headers(&mut [0; MAX_HEADERS_LEN], from, to, &[0; 65_535]).is_none());
         }
         let mixed = ("240.0.0.9:1".parse().unwrap(), "[::1]:1".parse().unwrap());
-        assert!(headers(&mut [0; HEADERS], mixed.0, mixed.1, b"").is_none());
+        assert!(headers(&mut [0; MAX_HEADERS_LEN], mixed.0, mixed.1, b"").is_none());
     }
 }

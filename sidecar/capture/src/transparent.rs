@@ -2,10 +2,10 @@
 
 mod batch;
 
-pub use batch::{Batch, Datagram};
+pub use batch::{RedirectedBatch, RedirectedDatagram};
 
-use crate::error::SocketError;
-use crate::socket::{bind, make_room, open};
+use crate::error::CaptureSocketError;
+use crate::socket::{bind, grow_receive_buffer, open};
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -23,9 +23,9 @@ impl TransparentUdp {
     ///
     /// # Errors
     /// The process has neither CAP_NET_RAW nor CAP_NET_ADMIN, the port is taken, or the system refuses a socket.
-    pub fn bind(addr: SocketAddr) -> Result<Self, SocketError> {
+    pub fn bind(addr: SocketAddr) -> Result<Self, CaptureSocketError> {
         let socket = bind_transparent(addr)?;
-        Self::from_std(socket).map_err(|source| SocketError::System { what: "register", addr, source })
+        Self::from_std(socket).map_err(|source| CaptureSocketError::System { what: "register", addr, source })
     }
 
     /// One that was bound before ([`bind_transparent`]), perhaps by another process, which handed it over. Must be called in a Tokio runtime with I/O.
@@ -52,7 +52,7 @@ impl TransparentUdp {
     ///
     /// # Errors
     /// What the system says; the socket stays usable.
-    pub async fn recv(&self, batch: &mut Batch) -> io::Result<()> {
+    pub async fn recv(&self, batch: &mut RedirectedBatch) -> io::Result<()> {
         self.socket.async_io(Interest::READABLE, || batch.receive(self.socket.as_fd())).await
     }
 }
@@ -67,22 +67,22 @@ impl AsFd for TransparentUdp {
 ///
 /// # Errors
 /// As for [`TransparentUdp::bind`].
-pub fn bind_transparent(addr: SocketAddr) -> Result<UdpSocket, SocketError> {
+pub fn bind_transparent(addr: SocketAddr) -> Result<UdpSocket, CaptureSocketError> {
     let socket = open(addr, Type::DGRAM)?;
     set_transparent(&socket, addr)?;
-    make_room(&socket, addr);
+    grow_receive_buffer(&socket, addr);
     bind(&socket, addr)?;
     Ok(socket.into())
 }
 
-fn set_transparent(socket: &Socket, addr: SocketAddr) -> Result<(), SocketError> {
+fn set_transparent(socket: &Socket, addr: SocketAddr) -> Result<(), CaptureSocketError> {
     let v4 = Domain::for_address(addr) == Domain::IPV4;
     let set = if v4 { socket.set_ip_transparent_v4(true) } else { socket.set_ip_transparent_v6(true) };
     set.map_err(|source| match source.kind() {
-        io::ErrorKind::PermissionDenied => SocketError::NotTransparent { addr, source },
-        _ => SocketError::System { what: "set up", addr, source },
+        io::ErrorKind::PermissionDenied => CaptureSocketError::NotTransparent { addr, source },
+        _ => CaptureSocketError::System { what: "set up", addr, source },
     })?;
-    batch::tell_destinations(socket.as_fd(), v4).map_err(|source| SocketError::System {
+    batch::enable_original_destination(socket.as_fd(), v4).map_err(|source| CaptureSocketError::System {
         what: "set up",
         addr,
         source,
@@ -112,7 +112,7 @@ mod tests {
             };
             let to = captured.local_addr().unwrap();
             let client = UdpSocket::bind(format!("{host}:0")).unwrap();
-            let mut batch = Batch::new();
+            let mut batch = RedirectedBatch::new();
             for size in [0_usize, 1, 1400, 65_000] {
                 client.send_to(&vec![7; size], to).unwrap();
                 let received = captured.recv(&mut batch);

@@ -1,9 +1,9 @@
 //! Which Service of the Kubernetes cluster has an address: its own DNS server answers reverse questions for ClusterIPs.
 
-use crate::forward::Forwarded;
-use crate::handler::Handler;
-use crate::question::{Question, Transport};
-use crate::zone::{KubernetesName, Zones};
+use crate::forward::DnsForwardResult;
+use crate::handler::DnsHandler;
+use crate::question::{DnsQuestion, DnsTransport};
+use crate::zone::{KubernetesName, ServedZones};
 use causeway_model::VipName;
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
@@ -23,10 +23,10 @@ pub enum AddressOwner {
 
 /// Finds Services by address. Answers are kept as those to other questions are.
 #[derive(Clone, Debug)]
-pub struct ClusterIpLookup(Arc<Handler>);
+pub struct ClusterIpLookup(Arc<DnsHandler>);
 
 impl ClusterIpLookup {
-    pub(crate) fn new(handler: &Arc<Handler>) -> Self {
+    pub(crate) fn new(handler: &Arc<DnsHandler>) -> Self {
         Self(Arc::clone(handler))
     }
 
@@ -36,33 +36,33 @@ impl ClusterIpLookup {
         let (Some(question), Some(forwarder)) = (question(ip), forwarder) else {
             return AddressOwner::Unknown;
         };
-        let answer = match forwarder.kept(&question) {
+        let answer = match forwarder.cached(&question) {
             Some((answer, _)) => answer,
-            None => match forwarder.ask(&question).await {
-                Forwarded::Answer(answer) => answer,
-                Forwarded::Failed(_) => return AddressOwner::Unknown,
+            None => match forwarder.query(&question).await {
+                DnsForwardResult::Answer(answer) => answer,
+                DnsForwardResult::Failed(_) => return AddressOwner::Unknown,
             },
         };
         let mut message = Vec::new();
         answer.write(&question, 0, &mut message);
-        read(&message, self.0.zones())
+        parse_owner(&message, self.0.zones())
     }
 }
 
 /// Asks for the name of `ip`.
-fn question(ip: IpAddr) -> Option<Question> {
+fn question(ip: IpAddr) -> Option<DnsQuestion> {
     let mut message = Message::new(0, MessageType::Query, OpCode::Query);
     message.add_query(Query::query(Name::from(ip), RecordType::PTR));
-    Question::read(&message.to_vec().ok()?, Transport::Tcp).ok()
+    DnsQuestion::read(&message.to_vec().ok()?, DnsTransport::Tcp).ok()
 }
 
 /// The Service that an answer names: SERVICE.NAMESPACE.svc.DOMAIN. Names of single pods are longer.
-fn read(message: &[u8], zones: &Zones) -> AddressOwner {
+fn parse_owner(message: &[u8], zones: &ServedZones) -> AddressOwner {
     let Ok(message) = Message::from_vec(message) else { return AddressOwner::Unknown };
     let mut services = message.answers.iter().filter_map(|record| match &record.data {
         RData::PTR(name) => match zones.find_kubernetes(name)?.1 {
             KubernetesName::Service(service) => Some(service),
-            KubernetesName::Pod(_) | KubernetesName::Nothing => None,
+            KubernetesName::Pod(_) | KubernetesName::NonExistent => None,
         },
         _ => None,
     });
@@ -82,12 +82,12 @@ mod tests {
     #[test]
     fn only_the_name_of_a_service_counts() {
         let name = |text: &str| Name::from_ascii(text).unwrap();
-        let zones = Zones::new(&name("mesh."), true, Some(&name("cluster.local.")));
+        let zones = ServedZones::new(&name("mesh."), true, Some(&name("cluster.local.")));
         let answered = |target: &str| {
             let mut message = Message::new(0, MessageType::Response, OpCode::Query);
             let data = RData::PTR(PTR(name(target)));
             message.add_answer(Record::from_rdata(name("1.0.96.10.in-addr.arpa."), 5, data));
-            read(&message.to_vec().unwrap(), &zones)
+            parse_owner(&message.to_vec().unwrap(), &zones)
         };
         assert_eq!(
             answered("pay.shop.svc.cluster.local."),
@@ -97,10 +97,10 @@ mod tests {
         {
             assert_eq!(answered(other), AddressOwner::Other, "{other}");
         }
-        assert_eq!(read(b"no message", &zones), AddressOwner::Unknown);
+        assert_eq!(parse_owner(b"no message", &zones), AddressOwner::Unknown);
         let mut failed = Message::new(0, MessageType::Response, OpCode::Query);
         failed.metadata.response_code = ResponseCode::ServFail;
-        assert_eq!(read(&failed.to_vec().unwrap(), &zones), AddressOwner::Unknown);
+        assert_eq!(parse_owner(&failed.to_vec().unwrap(), &zones), AddressOwner::Unknown);
         assert_eq!(question("10.96.0.1".parse().unwrap()).unwrap().name, name("1.0.96.10.in-addr.arpa."));
     }
 }

@@ -19,8 +19,10 @@ pub struct DnsConfig {
     /// The domain of a Kubernetes cluster, such as `cluster.local`: `SERVICE.NAMESPACE.svc` in it is the mesh's service if there is one, and
     /// everything else is forwarded.
     pub kubernetes: Option<Name>,
-    /// Whether connections to any address are captured. Then names of the Kubernetes cluster keep the addresses that its own DNS server gives,
-    /// which [`Names::has_addresses`](crate::Names::has_addresses) hears of, and virtual ones are for when it does not answer.
+    /// Whether connections to any address are captured. Then names of the Kubernetes cluster keep
+    /// the addresses that its own DNS server gives, which
+    /// [`MeshNames::observe_addresses`](crate::Names::has_addresses) hears of, and virtual ones are
+    /// for when it does not answer.
     pub captures_addresses: bool,
     /// How long an asker may keep an answer. Virtual addresses are stable, so this only bounds how often it asks again, which
     /// is what begins a connection early.
@@ -28,13 +30,13 @@ pub struct DnsConfig {
     /// How long an asker may keep the answer that there is no such name. Short: services come.
     pub negative_ttl: Duration,
     /// Who is asked about everything else.
-    pub upstream: Upstreams,
+    pub upstream: DnsUpstreams,
     /// Whether names have IPv4 addresses.
     pub ipv4: bool,
     /// Whether names have IPv6 addresses.
     pub ipv6: bool,
     /// Bounds.
-    pub limits: Limits,
+    pub limits: DnsLimits,
 }
 
 impl Default for DnsConfig {
@@ -47,17 +49,17 @@ impl Default for DnsConfig {
             captures_addresses: false,
             ttl: Duration::from_secs(30),
             negative_ttl: Duration::from_secs(1),
-            upstream: Upstreams::default(),
+            upstream: DnsUpstreams::default(),
             ipv4: true,
             ipv6: true,
-            limits: Limits::default(),
+            limits: DnsLimits::default(),
         }
     }
 }
 
 impl DnsConfig {
     /// Refuses what cannot work.
-    pub(crate) fn check(&self) -> Result<(), DnsError> {
+    pub(crate) fn validate(&self) -> Result<(), DnsError> {
         let zone = &self.zone;
         let wrong = |name, value: String, fix| Err(DnsError::Config { name, value, fix });
         if zone.is_root() || zone.iter().any(|label| label.starts_with(b"_")) {
@@ -74,16 +76,16 @@ impl DnsConfig {
                 "names need addresses of one family at least",
             );
         }
-        if matches!(&self.upstream, Upstreams::List(list) if list.is_empty()) {
+        if matches!(&self.upstream, DnsUpstreams::List(list) if list.is_empty()) {
             return wrong("upstream", "an empty list".to_owned(), "name one, or say that there is none");
         }
-        self.limits.check()
+        self.limits.validate()
     }
 }
 
 /// Who is asked about names that are not the mesh's.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Upstreams {
+pub enum DnsUpstreams {
     /// The name servers of this file (resolv.conf(5)) as it is at the start, on port 53, without the server's own addresses;
     /// `/dev/null` is nobody.
     ResolvConf(PathBuf),
@@ -93,7 +95,7 @@ pub enum Upstreams {
     None,
 }
 
-impl Default for Upstreams {
+impl Default for DnsUpstreams {
     fn default() -> Self {
         Self::ResolvConf(PathBuf::from("/etc/resolv.conf"))
     }
@@ -101,15 +103,15 @@ impl Default for Upstreams {
 
 /// The bounds of a DNS server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct DnsLimits {
     /// TCP connections at a time; further ones are closed.
     pub tcp_connections: usize,
     /// How long a TCP connection may be silent (RFC 7766 section 6.2.3).
     pub tcp_idle: Duration,
     /// Questions of one TCP connection that wait for an answer; the next one is not read before.
     pub tcp_pipeline: usize,
-    /// Questions that wait for an upstream or for [`crate::Names::resolve`] at a time; each may have a socket. Further ones are
-    /// answered with SERVFAIL at once.
+    /// Questions that wait for an upstream or for [`crate::MeshNames::resolve`] at a time; each may
+    /// have a socket. Further ones are answered with SERVFAIL at once.
     pub pending: usize,
     /// How long a question may wait. An application's own resolver usually waits five seconds.
     pub question_timeout: Duration,
@@ -121,7 +123,7 @@ pub struct Limits {
     pub udp_buffer: usize,
 }
 
-impl Default for Limits {
+impl Default for DnsLimits {
     fn default() -> Self {
         Self {
             tcp_connections: 256,
@@ -136,8 +138,8 @@ impl Default for Limits {
     }
 }
 
-impl Limits {
-    fn check(&self) -> Result<(), DnsError> {
+impl DnsLimits {
+    fn validate(&self) -> Result<(), DnsError> {
         let counts = [
             ("limits.tcp_connections", self.tcp_connections),
             ("limits.tcp_pipeline", self.tcp_pipeline),
@@ -182,7 +184,7 @@ mod tests {
     fn reason(change: impl FnOnce(&mut DnsConfig)) -> String {
         let mut config = DnsConfig::default();
         change(&mut config);
-        config.check().map_or_else(|error| error.to_string(), |()| "good".to_owned())
+        config.validate().map_or_else(|error| error.to_string(), |()| "good".to_owned())
     }
 
     #[test]
@@ -198,7 +200,7 @@ mod tests {
         assert!(reason(|c| c.zone = zone(["local"])).contains("clusterset"));
         assert!(reason(|c| c.zone = zone(["a", "clusterset", "local"])).contains("clusterset"));
         assert!(reason(|c| (c.ipv4, c.ipv6) = (false, false)).contains("ipv4"));
-        assert!(reason(|c| c.upstream = Upstreams::List(Vec::new())).contains("upstream"));
+        assert!(reason(|c| c.upstream = DnsUpstreams::List(Vec::new())).contains("upstream"));
         assert!(reason(|c| c.limits.pending = 0).contains("limits.pending"));
         assert!(reason(|c| c.limits.tcp_idle = Duration::ZERO).contains("limits.tcp_idle"));
         assert_eq!(reason(|c| (c.zone, c.clusterset) = (zone(["local"]), false)), "good");

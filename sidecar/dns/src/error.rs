@@ -53,7 +53,7 @@ pub enum DnsError {
     /// The file names only this server.
     #[error("{} names no name server but this one: \
          questions for other names would go round in circles; name the upstream resolver in the settings", path.display())]
-    OnlyOurselves {
+    SelfReference {
         /// The file.
         path: PathBuf,
     },
@@ -82,7 +82,7 @@ impl DnsError {
             Self::Bind { .. } => "dns-bind",
             Self::Socket { .. } => "dns-socket",
             Self::NoListener => "dns-no-listener",
-            Self::Loop { .. } | Self::OnlyOurselves { .. } => "dns-loop",
+            Self::Loop { .. } | Self::SelfReference { .. } => "dns-loop",
             Self::NoUpstream { .. } => "dns-no-upstream",
             Self::ResolvConf { .. } => "dns-resolv-conf",
         }

@@ -12,9 +12,9 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-type One<M> = Family<[(&'static str, &'static str); 1], M>;
-type Seconds = Family<[(&'static str, &'static str); 1], Histogram, fn() -> Histogram>;
-type Two<M> = Family<[(&'static str, &'static str); 2], M>;
+type OneLabelFamily<M> = Family<[(&'static str, &'static str); 1], M>;
+type DnsLatencyFamily = Family<[(&'static str, &'static str); 1], Histogram, fn() -> Histogram>;
+type TwoLabelFamily<M> = Family<[(&'static str, &'static str); 2], M>;
 
 /// The types of questions that are told apart; the last one stands for all others.
 const TYPES: [(RecordType, &str); 9] = [
@@ -34,7 +34,7 @@ const CODES: [&str; 7] = ["NOERROR", "FORMERR", "SERVFAIL", "NXDOMAIN", "NOTIMP"
 
 /// Who answers for a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum AnswerSource {
     /// The zones of the mesh.
     Mesh,
     /// An upstream, or what is kept of its answers.
@@ -45,14 +45,14 @@ const SOURCES: [&str; 2] = ["mesh", "forwarded"];
 
 /// The metrics of a DNS server. Clones share their values.
 #[derive(Clone, Debug)]
-pub struct DnsMetrics(Arc<Handles>);
+pub struct DnsMetrics(Arc<DnsMetricHandles>);
 
 /// What [`DnsMetrics`] shares.
 #[derive(Debug)]
-pub struct Handles {
-    questions: Two<Counter>,
-    answers: One<Counter>,
-    seconds: Seconds,
+pub struct DnsMetricHandles {
+    questions: TwoLabelFamily<Counter>,
+    answers: OneLabelFamily<Counter>,
+    seconds: DnsLatencyFamily,
     by_type: [[Counter; TYPES.len()]; SOURCES.len()],
     by_code: [Counter; CODES.len()],
     by_source: [Histogram; SOURCES.len()],
@@ -63,7 +63,7 @@ pub struct Handles {
     pub cache_misses: Counter,
     /// Bytes of answers that are kept.
     pub cache_bytes: Gauge,
-    refused: One<Counter>,
+    refused: OneLabelFamily<Counter>,
     /// Questions that wait for an upstream or for a name.
     pub pending: Gauge,
     /// TCP connections that are open.
@@ -73,9 +73,9 @@ pub struct Handles {
 }
 
 impl Deref for DnsMetrics {
-    type Target = Handles;
+    type Target = DnsMetricHandles;
 
-    fn deref(&self) -> &Handles {
+    fn deref(&self) -> &DnsMetricHandles {
         &self.0
     }
 }
@@ -94,14 +94,15 @@ fn seconds() -> Histogram {
 impl DnsMetrics {
     /// Metrics at zero.
     pub fn new() -> Self {
-        let (questions, answers) = (Two::<Counter>::default(), One::<Counter>::default());
+        let (questions, answers) =
+            (TwoLabelFamily::<Counter>::default(), OneLabelFamily::<Counter>::default());
         let seconds = Family::new_with_constructor(seconds as fn() -> Histogram);
         let by_type = SOURCES.map(|source| {
             TYPES.map(|(_, kind)| questions.get_or_create_owned(&[("zone", source), ("type", kind)]))
         });
         let by_code = CODES.map(|code| answers.get_or_create_owned(&[("rcode", code)]));
         let by_source = SOURCES.map(|source| seconds.get_or_create_owned(&[("zone", source)]));
-        Self(Arc::new(Handles {
+        Self(Arc::new(DnsMetricHandles {
             questions,
             answers,
             seconds,
@@ -139,17 +140,17 @@ impl DnsMetrics {
         r.register("loops", "Upstreams that send questions back here", self.loops.clone());
     }
 
-    pub(crate) fn question(&self, source: Source, kind: RecordType) {
+    pub(crate) fn count_question(&self, source: AnswerSource, kind: RecordType) {
         let at = TYPES.iter().position(|&(known, _)| known == kind).unwrap_or(TYPES.len() - 1);
         self.by_type[source as usize][at].inc();
     }
 
-    pub(crate) fn answer(&self, code: ResponseCode) {
+    pub(crate) fn count_answer(&self, code: ResponseCode) {
         let at = usize::from(u16::from(code)).min(CODES.len() - 1);
         self.by_code[at].inc();
     }
 
-    pub(crate) fn took(&self, source: Source, time: Duration) {
+    pub(crate) fn observe_latency(&self, source: AnswerSource, time: Duration) {
         self.by_source[source as usize].observe(time.as_secs_f64());
     }
 
@@ -158,7 +159,7 @@ impl DnsMetrics {
         self.upstream_failures.get_or_create(&labels).inc();
     }
 
-    pub(crate) fn refuse(&self, bound: &'static str) {
+    pub(crate) fn count_refused(&self, bound: &'static str) {
         self.refused.get_or_create(&[("bound", bound)]).inc();
     }
 }
@@ -173,13 +174,13 @@ mod tests {
         let metrics = DnsMetrics::new();
         let mut registry = Registry::default();
         metrics.register(&mut registry);
-        metrics.question(Source::Mesh, RecordType::A);
-        metrics.question(Source::Forwarded, RecordType::CAA);
-        metrics.answer(ResponseCode::NXDomain);
-        metrics.answer(ResponseCode::BADVERS);
-        metrics.took(Source::Mesh, Duration::from_micros(9));
+        metrics.count_question(AnswerSource::Mesh, RecordType::A);
+        metrics.count_question(AnswerSource::Forwarded, RecordType::CAA);
+        metrics.count_answer(ResponseCode::NXDomain);
+        metrics.count_answer(ResponseCode::BADVERS);
+        metrics.observe_latency(AnswerSource::Mesh, Duration::from_micros(9));
         metrics.upstream_failed("192.0.2.1:53".parse().unwrap(), "timeout");
-        metrics.refuse("pending");
+        metrics.count_refused("pending");
         let mut text = String::new();
         encode(&mut text, &registry).unwrap();
         for line in [

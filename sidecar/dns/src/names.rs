@@ -7,7 +7,7 @@ use std::pin::Pin;
 
 /// A name that exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Resolved {
+pub struct ResolvedVip {
     /// Its virtual address.
     pub vip: Vip,
     /// The ports of the service.
@@ -18,7 +18,7 @@ pub struct Resolved {
 
 /// Why a name has no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NameError {
+pub enum MeshNameError {
     /// There is no such name: the asker is told so (NXDOMAIN).
     Unknown,
     /// It cannot be told now, for this reason: the asker may try again (SERVFAIL, with the reason if it sent EDNS).
@@ -26,27 +26,27 @@ pub enum NameError {
 }
 
 /// Who knows the names of the mesh.
-pub trait Names: Send + Sync + 'static {
+pub trait MeshNames: Send + Sync + 'static {
     /// The name, if it is known here and now. Must not block. It is called for every question for a name that may be a
     /// service, so that the implementor can begin a connection to it.
-    fn known(&self, name: &VipName) -> Option<Resolved>;
+    fn cached(&self, name: &VipName) -> Option<ResolvedVip>;
 
-    /// Finds out about a name that is not known. Questions for the same name wait for one such call; it is dropped
-    /// when they have waited for [`crate::Limits::question_timeout`].
+    /// Finds out about a name that is not known. Questions for the same name wait for one such
+    /// call; it is dropped when they have waited for [`crate::DnsLimits::question_timeout`].
     fn resolve(
         &self,
         name: VipName,
-    ) -> Pin<Box<dyn Future<Output = Result<Resolved, NameError>> + Send + 'static>>;
+    ) -> Pin<Box<dyn Future<Output = Result<ResolvedVip, MeshNameError>> + Send + 'static>>;
 
     /// Somebody asks for `name` by its name in the Kubernetes cluster, and gets the address that it has there. A connection to it may come next.
     /// Must not block.
-    fn expect(&self, name: &VipName) {
+    fn prefetch(&self, name: &VipName) {
         let _ = name;
     }
 
     /// The Kubernetes cluster's own DNS server gives these addresses for `service`, or for a pod of it. Where that shows it, `are_pods` says
     /// that they are those of single pods. Must not block.
-    fn has_addresses(&self, service: &VipName, ips: &[IpAddr], are_pods: bool) {
+    fn observe_addresses(&self, service: &VipName, ips: &[IpAddr], are_pods: bool) {
         let _ = (service, ips, are_pods);
     }
 
@@ -60,8 +60,8 @@ pub trait Names: Send + Sync + 'static {
     fn resolve_name_of(
         &self,
         vip: Vip,
-    ) -> Pin<Box<dyn Future<Output = Result<VipName, NameError>> + Send + 'static>> {
+    ) -> Pin<Box<dyn Future<Output = Result<VipName, MeshNameError>> + Send + 'static>> {
         let _ = vip;
-        Box::pin(std::future::ready(Err(NameError::Unknown)))
+        Box::pin(std::future::ready(Err(MeshNameError::Unknown)))
     }
 }

@@ -11,66 +11,66 @@ const UDP_PLAIN: u16 = 512;
 /// The length of a header.
 pub(crate) const HEADER: usize = 12;
 /// Records after the question that are read at most: EDNS, a signature, and some.
-const EXTRA_RECORDS: u16 = 4;
+const MAX_EXTRA_RECORDS: u16 = 4;
 
 /// How a question came, which bounds the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Transport {
+pub(crate) enum DnsTransport {
     Udp,
     Tcp,
 }
 
 /// What an asker said of itself with EDNS(0) (RFC 6891).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Asked {
+pub(crate) struct ClientEdns {
     pub(crate) payload: u16,
     pub(crate) dnssec_ok: bool,
 }
 
 /// One question.
 #[derive(Clone, Debug)]
-pub(crate) struct Question {
+pub(crate) struct DnsQuestion {
     pub(crate) meta: Metadata,
     /// Name, type and class as they came: the answer repeats them to the letter.
     pub(crate) raw: Vec<u8>,
     pub(crate) name: Name,
     pub(crate) kind: RecordType,
-    pub(crate) edns: Option<Asked>,
+    pub(crate) edns: Option<ClientEdns>,
     /// The most bytes of an answer.
     pub(crate) limit: u16,
 }
 
 /// A message that is not a question to be answered with records.
 #[derive(Debug)]
-pub(crate) enum Refused {
+pub(crate) enum QuestionError {
     /// It gets no answer: not a message, or one that is an answer itself.
     Drop,
     /// It gets this code, with as much of the question as was understood.
-    Code(Box<Question>, ResponseCode),
+    Code(Box<DnsQuestion>, ResponseCode),
 }
 
-impl Question {
+impl DnsQuestion {
     /// Reads a message that somebody sent to us.
-    pub(crate) fn read(packet: &[u8], transport: Transport) -> Result<Self, Refused> {
+    pub(crate) fn read(packet: &[u8], transport: DnsTransport) -> Result<Self, QuestionError> {
         let mut decoder = BinDecoder::new(packet);
-        let header = Header::read(&mut decoder).map_err(|_| Refused::Drop)?;
+        let header = Header::read(&mut decoder).map_err(|_| QuestionError::Drop)?;
         if header.message_type == MessageType::Response {
-            return Err(Refused::Drop);
+            return Err(QuestionError::Drop);
         }
         let mut question = Self::empty(header.metadata, transport);
-        let refuse = |question, code| Err(Refused::Code(Box::new(question), code));
+        let refuse = |question, code| Err(QuestionError::Code(Box::new(question), code));
         if header.op_code != OpCode::Query {
             return refuse(question, ResponseCode::NotImp);
         }
         if header.counts.queries != 1 || question.read_query(&mut decoder, packet).is_none() {
-            question.forget();
+            question.clear_question();
             return refuse(question, ResponseCode::FormErr);
         }
-        if matches!(question.kind, RecordType::AXFR | RecordType::IXFR) || !question.of_internet() {
+        if matches!(question.kind, RecordType::AXFR | RecordType::IXFR) || !question.is_class_in() {
             return refuse(question, ResponseCode::Refused);
         }
         let counts = header.counts;
-        if counts.answers != 0 || counts.authorities != 0 || counts.additionals > EXTRA_RECORDS {
+        if counts.answers != 0 || counts.authorities != 0 || counts.additionals > MAX_EXTRA_RECORDS {
             return refuse(question, ResponseCode::FormErr);
         }
         match question.read_edns(&mut decoder, counts.additionals, transport) {
@@ -80,12 +80,12 @@ impl Question {
         }
     }
 
-    fn empty(meta: Metadata, transport: Transport) -> Self {
-        let limit = if transport == Transport::Tcp { u16::MAX } else { UDP_PLAIN };
+    fn empty(meta: Metadata, transport: DnsTransport) -> Self {
+        let limit = if transport == DnsTransport::Tcp { u16::MAX } else { UDP_PLAIN };
         Self { meta, raw: Vec::new(), name: Name::root(), kind: RecordType::ZERO, edns: None, limit }
     }
 
-    fn forget(&mut self) {
+    fn clear_question(&mut self) {
         self.raw.clear();
     }
 
@@ -101,12 +101,17 @@ impl Question {
         Some(())
     }
 
-    fn of_internet(&self) -> bool {
+    fn is_class_in(&self) -> bool {
         self.raw.ends_with(&u16::from(DNSClass::IN).to_be_bytes())
     }
 
     /// Reads the records after the question; the version of EDNS, or nothing if they are malformed.
-    fn read_edns(&mut self, decoder: &mut BinDecoder<'_>, records: u16, transport: Transport) -> Option<u8> {
+    fn read_edns(
+        &mut self,
+        decoder: &mut BinDecoder<'_>,
+        records: u16,
+        transport: DnsTransport,
+    ) -> Option<u8> {
         let mut version = 0;
         for _ in 0..records {
             let record = Record::<RData>::read(decoder).ok()?;
@@ -119,8 +124,8 @@ impl Question {
             let edns = Edns::from(&record);
             let payload = edns.max_payload().max(UDP_PLAIN);
             version = edns.version();
-            self.edns = Some(Asked { payload, dnssec_ok: edns.flags().dnssec_ok });
-            if transport == Transport::Udp {
+            self.edns = Some(ClientEdns { payload, dnssec_ok: edns.flags().dnssec_ok });
+            if transport == DnsTransport::Udp {
                 self.limit = payload.min(UDP_PAYLOAD);
             }
         }
@@ -150,10 +155,10 @@ mod tests {
         message
     }
 
-    fn read(message: &Message) -> Result<Question, ResponseCode> {
-        Question::read(&message.to_vec().unwrap(), Transport::Udp).map_err(|refused| match refused {
-            Refused::Code(_, code) => code,
-            Refused::Drop => panic!("dropped"),
+    fn read(message: &Message) -> Result<DnsQuestion, ResponseCode> {
+        DnsQuestion::read(&message.to_vec().unwrap(), DnsTransport::Udp).map_err(|refused| match refused {
+            QuestionError::Code(_, code) => code,
+            QuestionError::Drop => panic!("dropped"),
         })
     }
 
@@ -173,7 +178,7 @@ mod tests {
             message.set_edns(edns);
             assert_eq!(read(&message).unwrap().limit, limit);
             let packet = message.to_vec().unwrap();
-            assert_eq!(Question::read(&packet, Transport::Tcp).unwrap().limit, u16::MAX);
+            assert_eq!(DnsQuestion::read(&packet, DnsTransport::Tcp).unwrap().limit, u16::MAX);
         }
     }
 
@@ -197,8 +202,8 @@ mod tests {
         let mut packet = message("a.b.mesh.", RecordType::A).to_vec().unwrap();
         packet.pop();
         assert!(matches!(
-            Question::read(&packet, Transport::Udp),
-            Err(Refused::Code(_, ResponseCode::FormErr))
+            DnsQuestion::read(&packet, DnsTransport::Udp),
+            Err(QuestionError::Code(_, ResponseCode::FormErr))
         ));
     }
 
@@ -207,15 +212,15 @@ mod tests {
         let mut answer = message("a.b.mesh.", RecordType::A);
         answer.metadata.message_type = MessageType::Response;
         let packet = answer.to_vec().unwrap();
-        assert!(matches!(Question::read(&packet, Transport::Udp), Err(Refused::Drop)));
-        assert!(matches!(Question::read(&packet[..11], Transport::Udp), Err(Refused::Drop)));
-        assert!(matches!(Question::read(&[], Transport::Udp), Err(Refused::Drop)));
+        assert!(matches!(DnsQuestion::read(&packet, DnsTransport::Udp), Err(QuestionError::Drop)));
+        assert!(matches!(DnsQuestion::read(&packet[..11], DnsTransport::Udp), Err(QuestionError::Drop)));
+        assert!(matches!(DnsQuestion::read(&[], DnsTransport::Udp), Err(QuestionError::Drop)));
     }
 
     proptest! {
         #[test]
         fn bytes_never_panic(packet in proptest::collection::vec(any::<u8>(), 0..300)) {
-            let _ = Question::read(&packet, Transport::Udp);
+            let _ = DnsQuestion::read(&packet, DnsTransport::Udp);
         }
 
         #[test]
@@ -225,7 +230,7 @@ mod tests {
             let mut packet = asked.to_vec().unwrap();
             if let Some(slot) = packet.get_mut(at) { *slot = byte; }
             packet.truncate(packet.len() - cut.min(packet.len()));
-            let _ = Question::read(&packet, Transport::Tcp);
+            let _ = DnsQuestion::read(&packet, DnsTransport::Tcp);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! An answer of our own, written into a buffer that is used again.
 
-use crate::question::{HEADER, Question, UDP_PAYLOAD};
+use crate::question::{DnsQuestion, HEADER, UDP_PAYLOAD};
 use hickory_proto::ProtoError;
 use hickory_proto::op::{Header, HeaderCounts, Metadata, ResponseCode};
 use hickory_proto::rr::{DNSClass, RData, RecordType};
@@ -9,7 +9,7 @@ use hickory_proto::serialize::binary::{BinEncodable, BinEncoder, Place};
 /// The code of the option with an extended error (RFC 8914).
 pub(crate) const EXTENDED_ERROR: u16 = 15;
 /// The longest text of an extended error in bytes.
-const EXTENDED_TEXT: usize = 200;
+const MAX_ERROR_TEXT: usize = 200;
 /// An OPT record without options.
 const OPT_LEN: usize = 11;
 /// A pointer to the question's name.
@@ -17,27 +17,27 @@ pub(crate) const QUESTION_NAME: usize = HEADER;
 
 /// Why a question failed, for people (RFC 8914 section 4).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Why {
-    pub(crate) code: WhyCode,
+pub(crate) struct ExtendedDnsError {
+    pub(crate) code: ExtendedErrorCode,
     pub(crate) text: String,
 }
 
 /// The codes of RFC 8914 that are used here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WhyCode {
+pub(crate) enum ExtendedErrorCode {
     Other = 0,
     Prohibited = 18,
     NoReachableAuthority = 22,
 }
 
-impl Why {
-    pub(crate) fn new(code: WhyCode, text: impl Into<String>) -> Self {
+impl ExtendedDnsError {
+    pub(crate) fn new(code: ExtendedErrorCode, text: impl Into<String>) -> Self {
         Self { code, text: text.into() }
     }
 
     /// The option, with its code and length.
     fn option(&self) -> Vec<u8> {
-        let end = self.text.floor_char_boundary(EXTENDED_TEXT);
+        let end = self.text.floor_char_boundary(MAX_ERROR_TEXT);
         let text = &self.text.as_bytes()[..end];
         // at most EXTENDED_TEXT + 2
         let len = u16::try_from(text.len() + 2).unwrap_or(u16::MAX);
@@ -59,7 +59,7 @@ pub(crate) fn opt_record(out: &mut Vec<u8>, code_high: u8, dnssec_ok: bool, opti
 
 /// An answer under construction. Records that do not fit into what the asker takes are left out: of the answer with the bit
 /// that says so, of the additional section without (RFC 2181 section 9).
-pub(crate) struct Reply<'a> {
+pub(crate) struct DnsReplyBuilder<'a> {
     encoder: BinEncoder<'a>,
     header: Place<Header>,
     meta: Metadata,
@@ -67,17 +67,18 @@ pub(crate) struct Reply<'a> {
     opt: Option<(bool, Vec<u8>)>,
 }
 
-impl<'a> Reply<'a> {
+impl<'a> DnsReplyBuilder<'a> {
     /// Begins the answer to `question` in `out`, which is emptied.
     pub(crate) fn new(
         out: &'a mut Vec<u8>,
-        question: &Question,
+        question: &DnsQuestion,
         code: ResponseCode,
-        why: Option<&Why>,
+        why: Option<&ExtendedDnsError>,
     ) -> Result<Self, ProtoError> {
         out.clear();
         let mut encoder = BinEncoder::new(out);
-        let opt = question.edns.map(|asked| (asked.dnssec_ok, why.map(Why::option).unwrap_or_default()));
+        let opt =
+            question.edns.map(|edns| (edns.dnssec_ok, why.map(ExtendedDnsError::option).unwrap_or_default()));
         let reserved = opt.as_ref().map_or(0, |(_, options)| OPT_LEN + options.len());
         let limit = usize::from(question.limit).saturating_sub(reserved);
         encoder.set_max_size(u16::try_from(limit).unwrap_or(u16::MAX));

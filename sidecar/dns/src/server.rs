@@ -4,9 +4,9 @@ mod tcp;
 mod udp;
 
 use crate::cluster_ip::ClusterIpLookup;
-use crate::handler::Handler;
+use crate::handler::DnsHandler;
 use crate::metrics::DnsMetrics;
-use crate::{DnsConfig, DnsError, Limits, Names, resolv};
+use crate::{DnsConfig, DnsError, DnsLimits, MeshNames, upstream_config};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -15,13 +15,13 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// How often a free port is looked for that UDP and TCP both have.
-const PORT_TRIES: usize = 16;
+const MAX_BIND_ATTEMPTS: usize = 16;
 /// Connections that the kernel keeps until they are taken.
 const BACKLOG: i32 = 256;
 
 /// The sockets of a DNS server, to be handed to the process that comes after.
 #[derive(Debug)]
-pub struct Sockets {
+pub struct DnsSockets {
     /// For datagrams.
     pub udp: Vec<UdpSocket>,
     /// For connections.
@@ -31,9 +31,9 @@ pub struct Sockets {
 /// A DNS server that has its sockets.
 #[derive(Debug)]
 pub struct DnsServer {
-    sockets: Sockets,
-    handler: Arc<Handler>,
-    limits: Limits,
+    sockets: DnsSockets,
+    handler: Arc<DnsHandler>,
+    limits: DnsLimits,
 }
 
 impl DnsServer {
@@ -41,9 +41,13 @@ impl DnsServer {
     ///
     /// # Errors
     /// If a setting cannot work, an address is taken, the upstreams cannot be read, or one of them is this server.
-    pub fn bind(config: &DnsConfig, names: Arc<dyn Names>, metrics: DnsMetrics) -> Result<Self, DnsError> {
-        config.check()?;
-        let mut sockets = Sockets { udp: Vec::new(), tcp: Vec::new() };
+    pub fn bind(
+        config: &DnsConfig,
+        names: Arc<dyn MeshNames>,
+        metrics: DnsMetrics,
+    ) -> Result<Self, DnsError> {
+        config.validate()?;
+        let mut sockets = DnsSockets { udp: Vec::new(), tcp: Vec::new() };
         for &address in &config.listen {
             let (udp, tcp) = bind_both(address, &config.limits)?;
             sockets.udp.push(udp);
@@ -57,19 +61,19 @@ impl DnsServer {
     /// # Errors
     /// As [`DnsServer::bind`].
     pub fn from_sockets(
-        sockets: Sockets,
+        sockets: DnsSockets,
         config: &DnsConfig,
-        names: Arc<dyn Names>,
+        names: Arc<dyn MeshNames>,
         metrics: DnsMetrics,
     ) -> Result<Self, DnsError> {
-        config.check()?;
+        config.validate()?;
         let listen = addresses(&sockets).map_err(|source| DnsError::Socket { source })?;
         if listen.is_empty() {
             return Err(DnsError::NoListener);
         }
-        let upstreams = resolv::upstreams(&config.upstream, &listen)?;
+        let upstreams = upstream_config::upstreams(&config.upstream, &listen)?;
         tracing::info!(?listen, ?upstreams, zone = %config.zone, "DNS begins");
-        let handler = Arc::new(Handler::new(config, &upstreams, names, metrics));
+        let handler = Arc::new(DnsHandler::new(config, &upstreams, names, metrics));
         Ok(Self { sockets, handler, limits: config.limits.clone() })
     }
 
@@ -87,8 +91,8 @@ impl DnsServer {
     ///
     /// # Errors
     /// If there are no descriptors left.
-    pub fn sockets(&self) -> io::Result<Sockets> {
-        Ok(Sockets {
+    pub fn sockets(&self) -> io::Result<DnsSockets> {
+        Ok(DnsSockets {
             udp: self.sockets.udp.iter().map(UdpSocket::try_clone).collect::<Result<_, _>>()?,
             tcp: self.sockets.tcp.iter().map(TcpListener::try_clone).collect::<Result<_, _>>()?,
         })
@@ -101,7 +105,7 @@ impl DnsServer {
     pub async fn serve(self, stop: CancellationToken) -> Result<(), DnsError> {
         let tasks = TaskTracker::new();
         let Self { sockets, handler, limits } = self;
-        self::begin(sockets, &handler, &limits, &stop, &tasks)
+        self::spawn_tasks(sockets, &handler, &limits, &stop, &tasks)
             .inspect_err(|_| stop.cancel())
             .map_err(|source| DnsError::Socket { source })?;
         stop.cancelled().await;
@@ -111,14 +115,14 @@ impl DnsServer {
     }
 }
 
-fn begin(
-    sockets: Sockets,
-    handler: &Arc<Handler>,
-    limits: &Limits,
+fn spawn_tasks(
+    sockets: DnsSockets,
+    handler: &Arc<DnsHandler>,
+    limits: &DnsLimits,
     stop: &CancellationToken,
     tasks: &TaskTracker,
 ) -> io::Result<()> {
-    let listener = tcp::Listener::new(handler, limits, stop, tasks);
+    let listener = tcp::DnsTcpServer::new(handler, limits, stop, tasks);
     for socket in sockets.udp {
         socket.set_nonblocking(true)?;
         let socket = Arc::new(tokio::net::UdpSocket::from_std(socket)?);
@@ -137,7 +141,7 @@ fn begin(
     Ok(())
 }
 
-fn addresses(sockets: &Sockets) -> io::Result<Vec<SocketAddr>> {
+fn addresses(sockets: &DnsSockets) -> io::Result<Vec<SocketAddr>> {
     let udp = sockets.udp.iter().map(UdpSocket::local_addr);
     let mut all =
         udp.chain(sockets.tcp.iter().map(TcpListener::local_addr)).collect::<Result<Vec<_>, _>>()?;
@@ -150,9 +154,9 @@ fn addresses(sockets: &Sockets) -> io::Result<Vec<SocketAddr>> {
     Ok(all)
 }
 
-fn bind_both(address: SocketAddr, limits: &Limits) -> Result<(UdpSocket, TcpListener), DnsError> {
+fn bind_both(address: SocketAddr, limits: &DnsLimits) -> Result<(UdpSocket, TcpListener), DnsError> {
     let failed = |protocol, source| DnsError::Bind { protocol, address, source };
-    let mut tries = 1;
+    let mut attempts = 1;
     loop {
         let udp = bind_udp(address, limits).map_err(|source| failed("udp", source))?;
         let bound = udp.local_addr().map_err(|source| failed("udp", source))?;
@@ -160,9 +164,11 @@ fn bind_both(address: SocketAddr, limits: &Limits) -> Result<(UdpSocket, TcpList
             Ok(tcp) => return Ok((udp, tcp)),
             // a port that happens to be free for UDP need not be for TCP
             Err(source)
-                if address.port() == 0 && source.kind() == io::ErrorKind::AddrInUse && tries < PORT_TRIES =>
+                if address.port() == 0
+                    && source.kind() == io::ErrorKind::AddrInUse
+                    && attempts < MAX_BIND_ATTEMPTS =>
             {
-                tries += 1;
+                attempts += 1;
             }
             Err(source) => return Err(failed("tcp", source)),
         }
@@ -178,7 +184,7 @@ fn open(address: SocketAddr, kind: Type, protocol: Protocol) -> io::Result<Socke
     Ok(socket)
 }
 
-fn bind_udp(address: SocketAddr, limits: &Limits) -> io::Result<UdpSocket> {
+fn bind_udp(address: SocketAddr, limits: &DnsLimits) -> io::Result<UdpSocket> {
     let socket = open(address, Type::DGRAM, Protocol::UDP)?;
     // a smaller buffer than asked for works, only not as well in a burst
     if let Err(error) = socket.set_recv_buffer_size(limits.udp_buffer) {

@@ -4,7 +4,7 @@ mod answer;
 mod kubernetes;
 mod reverse;
 
-pub(crate) use answer::{Found, Writer};
+pub(crate) use answer::{ZoneAnswerWriter, ZoneLookup};
 pub(crate) use kubernetes::KubernetesName;
 
 use crate::config::{clusterset_zone, zone};
@@ -14,55 +14,55 @@ use hickory_proto::rr::Name;
 use std::str::FromStr;
 
 /// The most labels before a zone that mean anything: `_http._tcp.pay.shop.at.phx`.
-const LABELS: usize = 6;
+const MAX_LABELS: usize = 6;
 
 /// What a name in one of our zones means.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Owner {
+pub(crate) enum ZoneNode {
     /// The zone itself.
     Apex,
     /// A name with nothing of its own, above others (RFC 8020).
-    Between,
+    EmptyNonTerminal,
     /// `dns-version.clusterset.local`.
     SchemaVersion,
     /// A service, or ports of it.
-    Service(VipName, Option<Ports>),
+    Service(VipName, Option<SrvPorts>),
     /// A virtual address, in a reverse zone.
     Reverse(Vip),
     /// Such a name cannot exist.
-    Nothing,
+    NonExistent,
 }
 
 /// The ports of a service that a name with underscores means (RFC 2782).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ports {
+pub(crate) struct SrvPorts {
     /// `_udp`, or else `_tcp`.
     udp: bool,
-    which: Which,
+    selector: SrvPortSelector,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Which {
+enum SrvPortSelector {
     /// `_tcp` without anything before it: a name between others.
     All,
     /// Ports have no names, so the protocol that is declared takes the place of one.
-    Speaking(Protocol),
-    Numbered(u16),
+    ByProtocol(Protocol),
+    ByNumber(u16),
 }
 
-impl Ports {
-    pub(crate) fn has(self, port: ServicePort) -> bool {
-        let which = match self.which {
-            Which::All => true,
-            Which::Speaking(protocol) => port.protocol == protocol,
-            Which::Numbered(number) => port.port == number,
+impl SrvPorts {
+    pub(crate) fn matches(self, port: ServicePort) -> bool {
+        let selector = match self.selector {
+            SrvPortSelector::All => true,
+            SrvPortSelector::ByProtocol(protocol) => port.protocol == protocol,
+            SrvPortSelector::ByNumber(number) => port.port == number,
         };
-        which && self.udp == (port.protocol == Protocol::Udp)
+        selector && self.udp == (port.protocol == Protocol::Udp)
     }
 
     /// Whether the name stands for ports, and not only above names that do.
     pub(crate) fn is_leaf(self) -> bool {
-        self.which != Which::All
+        self.selector != SrvPortSelector::All
     }
 
     /// How many labels of a name stand before the service's.
@@ -72,9 +72,9 @@ impl Ports {
 
     /// Reads `_tcp` or `_http._tcp`.
     fn read(labels: &[&[u8]]) -> Option<Self> {
-        let (which, transport) = match labels {
-            [transport] => (Which::All, transport),
-            [port, transport] => (Which::read(text(&port[1..])?.as_str())?, transport),
+        let (selector, transport) = match labels {
+            [transport] => (SrvPortSelector::All, transport),
+            [port, transport] => (SrvPortSelector::read(text(&port[1..])?.as_str())?, transport),
             _ => return None,
         };
         let udp = match () {
@@ -82,32 +82,32 @@ impl Ports {
             () if transport.eq_ignore_ascii_case(b"_udp") => true,
             () => return None,
         };
-        Some(Self { udp, which })
+        Some(Self { udp, selector })
     }
 }
 
-impl Which {
+impl SrvPortSelector {
     fn read(port: &str) -> Option<Self> {
         if let Ok(protocol) = port.parse() {
-            return Some(Self::Speaking(protocol));
+            return Some(Self::ByProtocol(protocol));
         }
         let number = port.parse::<u16>().ok()?;
         // one spelling each, so that no name has two
-        (number.to_string() == port).then_some(Self::Numbered(number))
+        (number.to_string() == port).then_some(Self::ByNumber(number))
     }
 }
 
 /// A zone of ours.
 #[derive(Clone, Debug)]
-pub(crate) struct Zone {
+pub(crate) struct ServedZone {
     pub(crate) apex: Name,
     /// The length of `apex` in a message.
     pub(crate) wire_len: usize,
-    kind: ZoneKind,
+    kind: ServedZoneKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ZoneKind {
+enum ServedZoneKind {
     Mesh,
     ClusterSet,
     Kubernetes,
@@ -117,24 +117,24 @@ enum ZoneKind {
 
 /// All zones that names are looked for in.
 #[derive(Clone, Debug)]
-pub(crate) struct Zones {
-    own: Vec<Zone>,
+pub(crate) struct ServedZones {
+    own: Vec<ServedZone>,
     /// The domain of a Kubernetes cluster.
-    kubernetes: Option<Zone>,
+    kubernetes: Option<ServedZone>,
 }
 
-impl Zones {
+impl ServedZones {
     pub(crate) fn new(mesh: &Name, clusterset: bool, kubernetes: Option<&Name>) -> Self {
-        let mut zones = vec![(mesh.clone(), ZoneKind::Mesh)];
+        let mut zones = vec![(mesh.clone(), ServedZoneKind::Mesh)];
         if clusterset {
-            zones.push((clusterset_zone(), ZoneKind::ClusterSet));
+            zones.push((clusterset_zone(), ServedZoneKind::ClusterSet));
         }
-        zones.push((reverse::zone_v4(), ZoneKind::Reverse4));
-        zones.push((reverse::zone_v6(), ZoneKind::Reverse6));
-        let zone = |(apex, kind): (Name, _)| Zone { wire_len: wire_len(&apex), apex, kind };
+        zones.push((reverse::zone_v4(), ServedZoneKind::Reverse4));
+        zones.push((reverse::zone_v6(), ServedZoneKind::Reverse6));
+        let zone = |(apex, kind): (Name, _)| ServedZone { wire_len: wire_len(&apex), apex, kind };
         Self {
             own: zones.into_iter().map(zone).collect(),
-            kubernetes: kubernetes.map(|domain| zone((domain.clone(), ZoneKind::Kubernetes))),
+            kubernetes: kubernetes.map(|domain| zone((domain.clone(), ServedZoneKind::Kubernetes))),
         }
     }
 
@@ -144,30 +144,30 @@ impl Zones {
     }
 
     /// The zone of ours that `name` lies in, if it does, and what `name` means there.
-    pub(crate) fn find(&self, name: &Name) -> Option<(&Zone, Owner)> {
+    pub(crate) fn find(&self, name: &Name) -> Option<(&ServedZone, ZoneNode)> {
         let zone = self.own.iter().find(|zone| zone.apex.zone_of(name))?;
         Some((zone, zone.owner(name)))
     }
 
     /// What `name` means to us if it lies in the domain of the Kubernetes cluster, which others answer for otherwise.
-    pub(crate) fn find_kubernetes(&self, name: &Name) -> Option<(&Zone, KubernetesName)> {
+    pub(crate) fn find_kubernetes(&self, name: &Name) -> Option<(&ServedZone, KubernetesName)> {
         let zone = self.kubernetes.as_ref().filter(|zone| zone.apex.zone_of(name))?;
         let labels: Vec<&[u8]> = name.iter().take(name.iter().len() - zone.apex.iter().len()).collect();
         Some((zone, KubernetesName::read(&labels, self)?))
     }
 }
 
-impl Zone {
-    fn owner(&self, name: &Name) -> Owner {
+impl ServedZone {
+    fn owner(&self, name: &Name) -> ZoneNode {
         let count = name.iter().len() - self.apex.iter().len();
-        if matches!(self.kind, ZoneKind::Reverse4 | ZoneKind::Reverse6) {
-            return reverse::owner(self.kind == ZoneKind::Reverse4, name.iter().take(count));
+        if matches!(self.kind, ServedZoneKind::Reverse4 | ServedZoneKind::Reverse6) {
+            return reverse::owner(self.kind == ServedZoneKind::Reverse4, name.iter().take(count));
         }
-        let mut labels: [&[u8]; LABELS] = [&[]; LABELS];
-        let Some(labels) = labels.get_mut(..count) else { return Owner::Nothing };
+        let mut labels: [&[u8]; MAX_LABELS] = [&[]; MAX_LABELS];
+        let Some(labels) = labels.get_mut(..count) else { return ZoneNode::NonExistent };
         labels.iter_mut().zip(name.iter()).for_each(|(slot, label)| *slot = label);
         match self.kind {
-            ZoneKind::ClusterSet => clusterset_owner(labels),
+            ServedZoneKind::ClusterSet => clusterset_owner(labels),
             _ => mesh_owner(labels),
         }
     }
@@ -175,42 +175,44 @@ impl Zone {
 
 /// A namespace or cluster exists though it has no records: that it did not would deny the services in it, too (RFC 8020), and resolvers that
 /// ask for one label after the other (RFC 9156) would never get to them. Nobody here knows which there are, so all do.
-fn mesh_owner(labels: &[&[u8]]) -> Owner {
+fn mesh_owner(labels: &[&[u8]]) -> ZoneNode {
     let (ports, name) = split_ports(labels);
     match name {
-        [] if ports.is_empty() => Owner::Apex,
-        [above] if ports.is_empty() => above_services(above),
+        [] if ports.is_empty() => ZoneNode::Apex,
+        [above] if ports.is_empty() => non_terminal(above),
         [service, namespace] => service_owner(ports, service, namespace, None),
         [namespace, at, cluster] if ports.is_empty() && at.eq_ignore_ascii_case(b"at") => {
-            match above_services(cluster) {
-                Owner::Between => above_services(namespace),
+            match non_terminal(cluster) {
+                ZoneNode::EmptyNonTerminal => non_terminal(namespace),
                 nothing => nothing,
             }
         }
         [service, namespace, at, cluster] if at.eq_ignore_ascii_case(b"at") => {
             service_owner(ports, service, namespace, Some(cluster))
         }
-        _ => Owner::Nothing,
+        _ => ZoneNode::NonExistent,
     }
 }
 
-fn above_services(label: &[u8]) -> Owner {
-    if parse::<Label>(label).is_some() { Owner::Between } else { Owner::Nothing }
+fn non_terminal(label: &[u8]) -> ZoneNode {
+    if parse::<Label>(label).is_some() { ZoneNode::EmptyNonTerminal } else { ZoneNode::NonExistent }
 }
 
 /// The Kubernetes multi-cluster DNS specification 1.0.0, sections 2.2 and 2.3. There are no names for a service in one cluster
 /// (section 2.3.4).
-fn clusterset_owner(labels: &[&[u8]]) -> Owner {
+fn clusterset_owner(labels: &[&[u8]]) -> ZoneNode {
     let (ports, name) = split_ports(labels);
     match name {
-        [] if ports.is_empty() => Owner::Apex,
-        [svc] if ports.is_empty() && svc.eq_ignore_ascii_case(b"svc") => Owner::Between,
-        [version] if ports.is_empty() && version.eq_ignore_ascii_case(b"dns-version") => Owner::SchemaVersion,
-        [namespace, svc] if ports.is_empty() && svc.eq_ignore_ascii_case(b"svc") => above_services(namespace),
+        [] if ports.is_empty() => ZoneNode::Apex,
+        [svc] if ports.is_empty() && svc.eq_ignore_ascii_case(b"svc") => ZoneNode::EmptyNonTerminal,
+        [version] if ports.is_empty() && version.eq_ignore_ascii_case(b"dns-version") => {
+            ZoneNode::SchemaVersion
+        }
+        [namespace, svc] if ports.is_empty() && svc.eq_ignore_ascii_case(b"svc") => non_terminal(namespace),
         [service, namespace, svc] if svc.eq_ignore_ascii_case(b"svc") => {
             service_owner(ports, service, namespace, None)
         }
-        _ => Owner::Nothing,
+        _ => ZoneNode::NonExistent,
     }
 }
 
@@ -218,7 +220,7 @@ fn split_ports<'a, 'b>(labels: &'b [&'a [u8]]) -> (&'b [&'a [u8]], &'b [&'a [u8]
     labels.split_at(labels.iter().take_while(|label| label.starts_with(b"_")).count())
 }
 
-fn service_owner(ports: &[&[u8]], service: &[u8], namespace: &[u8], cluster: Option<&[u8]>) -> Owner {
+fn service_owner(ports: &[&[u8]], service: &[u8], namespace: &[u8], cluster: Option<&[u8]>) -> ZoneNode {
     let name = || {
         let service = ServiceName::new(parse::<Label>(service)?, parse::<Label>(namespace)?);
         let cluster = match cluster {
@@ -228,11 +230,11 @@ fn service_owner(ports: &[&[u8]], service: &[u8], namespace: &[u8], cluster: Opt
         Some(VipName { service, cluster })
     };
     match (ports, name()) {
-        (_, None) => Owner::Nothing,
-        ([], Some(name)) => Owner::Service(name, None),
-        (ports, Some(name)) => match Ports::read(ports) {
-            Some(ports) => Owner::Service(name, Some(ports)),
-            None => Owner::Nothing,
+        (_, None) => ZoneNode::NonExistent,
+        ([], Some(name)) => ZoneNode::Service(name, None),
+        (ports, Some(name)) => match SrvPorts::read(ports) {
+            Some(ports) => ZoneNode::Service(name, Some(ports)),
+            None => ZoneNode::NonExistent,
         },
     }
 }
@@ -261,17 +263,17 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn owner(name: &str) -> Option<Owner> {
-        let zones = Zones::new(&zone(["mesh"]), true, None);
+    fn owner(name: &str) -> Option<ZoneNode> {
+        let zones = ServedZones::new(&zone(["mesh"]), true, None);
         zones.find(&Name::from_ascii(name).unwrap()).map(|(_, owner)| owner)
     }
 
-    fn service(name: &str) -> Option<Owner> {
-        Some(Owner::Service(name.parse().unwrap(), None))
+    fn service(name: &str) -> Option<ZoneNode> {
+        Some(ZoneNode::Service(name.parse().unwrap(), None))
     }
 
-    fn ports(name: &str, udp: bool, which: Which) -> Option<Owner> {
-        Some(Owner::Service(name.parse().unwrap(), Some(Ports { udp, which })))
+    fn ports(name: &str, udp: bool, selector: SrvPortSelector) -> Option<ZoneNode> {
+        Some(ZoneNode::Service(name.parse().unwrap(), Some(SrvPorts { udp, selector })))
     }
 
     #[test]
@@ -288,29 +290,29 @@ mod tests {
 
     #[test]
     fn names_with_underscores_mean_ports() {
-        let http = Which::Speaking(Protocol::Http);
+        let http = SrvPortSelector::ByProtocol(Protocol::Http);
         assert_eq!(owner("_http._tcp.pay.shop.mesh."), ports("pay.shop", false, http));
         assert_eq!(owner("_HTTP._TCP.pay.shop.mesh."), ports("pay.shop", false, http));
         assert_eq!(owner("_http._tcp.pay.shop.at.phx.mesh."), ports("pay.shop@phx", false, http));
         assert_eq!(owner("_http._tcp.pay.shop.svc.clusterset.local."), ports("pay.shop", false, http));
-        assert_eq!(owner("_53._udp.pay.shop.mesh."), ports("pay.shop", true, Which::Numbered(53)));
-        assert_eq!(owner("_udp.pay.shop.mesh."), ports("pay.shop", true, Which::All));
+        assert_eq!(owner("_53._udp.pay.shop.mesh."), ports("pay.shop", true, SrvPortSelector::ByNumber(53)));
+        assert_eq!(owner("_udp.pay.shop.mesh."), ports("pay.shop", true, SrvPortSelector::All));
         for nothing in
             ["_http.pay.shop.mesh.", "_053._udp.pay.shop.mesh.", "_x._tcp.pay.shop.mesh.", "_tcp.mesh."]
         {
-            assert_eq!(owner(nothing), Some(Owner::Nothing), "{nothing}");
+            assert_eq!(owner(nothing), Some(ZoneNode::NonExistent), "{nothing}");
         }
-        assert_eq!(owner("_a._http._tcp.pay.shop.mesh."), Some(Owner::Nothing));
+        assert_eq!(owner("_a._http._tcp.pay.shop.mesh."), Some(ZoneNode::NonExistent));
     }
 
     #[test]
     fn other_names_of_our_zones_mean_nothing_and_other_zones_are_not_ours() {
-        assert_eq!(owner("mesh."), Some(Owner::Apex));
-        assert_eq!(owner("clusterset.local."), Some(Owner::Apex));
-        assert_eq!(owner("svc.clusterset.local."), Some(Owner::Between));
-        assert_eq!(owner("dns-version.clusterset.local."), Some(Owner::SchemaVersion));
+        assert_eq!(owner("mesh."), Some(ZoneNode::Apex));
+        assert_eq!(owner("clusterset.local."), Some(ZoneNode::Apex));
+        assert_eq!(owner("svc.clusterset.local."), Some(ZoneNode::EmptyNonTerminal));
+        assert_eq!(owner("dns-version.clusterset.local."), Some(ZoneNode::SchemaVersion));
         for between in ["shop.mesh.", "shop.at.phx.mesh.", "shop.svc.clusterset.local."] {
-            assert_eq!(owner(between), Some(Owner::Between), "{between}");
+            assert_eq!(owner(between), Some(ZoneNode::EmptyNonTerminal), "{between}");
         }
         for nothing in [
             "_tcp.shop.at.phx.mesh.",
@@ -323,7 +325,7 @@ mod tests {
             "phx.pay.shop.svc.clusterset.local.",
             "pay.shop.clusterset.local.",
         ] {
-            assert_eq!(owner(nothing), Some(Owner::Nothing), "{nothing}");
+            assert_eq!(owner(nothing), Some(ZoneNode::NonExistent), "{nothing}");
         }
         for other in ["pay.shop.", ".", "pay.shop.default.svc.cluster.local.", "mesh.example.", "notmesh."] {
             assert_eq!(owner(other), None, "{other}");
@@ -332,7 +334,7 @@ mod tests {
 
     #[test]
     fn without_clusterset_its_zone_is_not_ours() {
-        let zones = Zones::new(&zone(["mesh", "internal"]), false, None);
+        let zones = ServedZones::new(&zone(["mesh", "internal"]), false, None);
         let name = |name| Name::from_ascii(name).unwrap();
         assert!(zones.find(&name("pay.shop.svc.clusterset.local.")).is_none());
         assert!(zones.find(&name("pay.shop.mesh.")).is_none());
@@ -341,7 +343,7 @@ mod tests {
 
     #[test]
     fn names_of_kubernetes_are_ours_if_they_are_of_services_or_cannot_exist() {
-        let zones = Zones::new(&zone(["mesh"]), true, Some(&zone(["cluster", "local"])));
+        let zones = ServedZones::new(&zone(["mesh"]), true, Some(&zone(["cluster", "local"])));
         let find = |name: &str| zones.find_kubernetes(&Name::from_ascii(name).unwrap()).map(|(_, name)| name);
         let service = KubernetesName::Service("pay.shop".parse().unwrap());
         assert_eq!(find("Pay.shop.svc.cluster.local."), Some(service));
@@ -353,7 +355,7 @@ mod tests {
             "pay.shop.svc.clusterset.local.svc.cluster.local.",
             "pay.shop.svc.clusterset.local.cluster.local.",
         ] {
-            assert_eq!(find(nothing), Some(KubernetesName::Nothing), "{nothing}");
+            assert_eq!(find(nothing), Some(KubernetesName::NonExistent), "{nothing}");
         }
         for (pod, of) in [
             ("pay-0.pay.shop.svc.cluster.local.", "pay.shop"),
@@ -386,7 +388,7 @@ mod tests {
     proptest! {
         #[test]
         fn labels_never_panic(labels in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 1..12), 0..9)) {
-            let zones = Zones::new(&zone(["mesh"]), true, None);
+            let zones = ServedZones::new(&zone(["mesh"]), true, None);
             for apex in zones.own.iter().map(|zone| &zone.apex) {
                 let name = Name::from_labels(labels.iter().map(Vec::as_slice)).unwrap();
                 prop_assert!(zones.find(&name.append_domain(apex).unwrap()).is_some());

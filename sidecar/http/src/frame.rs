@@ -6,13 +6,13 @@ use std::mem;
 /// The bytes before a frame's payload.
 pub(crate) const HEADER: usize = 4;
 /// The longest payload that a frame can have, in bytes.
-const MAX: usize = (1 << 24) - 1;
+const MAX_PAYLOAD: usize = (1 << 24) - 1;
 /// The longest head, and the longest trailers, in bytes; applications allow 8 to 64 KiB.
 pub(crate) const MAX_HEAD: usize = 64 << 10;
 
 /// What a frame carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum HttpFrameKind {
     /// The head of a request or of an answer; before the last one of an answer there may be others, with status codes from 100 to 199.
     Head,
     /// Some of the body.
@@ -23,7 +23,7 @@ pub(crate) enum Kind {
     Reset,
 }
 
-impl Kind {
+impl HttpFrameKind {
     fn from_byte(byte: u8) -> Option<Self> {
         [Self::Head, Self::Data, Self::Trailers, Self::Reset].into_iter().find(|kind| *kind as u8 + 1 == byte)
     }
@@ -33,23 +33,23 @@ impl Kind {
 ///
 /// # Errors
 /// The payload is too long for one frame.
-pub(crate) fn header(kind: Kind, length: usize) -> Result<[u8; HEADER], FrameError> {
-    let most = if kind == Kind::Data { MAX } else { MAX_HEAD };
-    let short = u32::try_from(length).ok().filter(|_| length <= most);
-    let [_, a, b, c] = short.ok_or(FrameError::Length { length, most })?.to_be_bytes();
+pub(crate) fn header(kind: HttpFrameKind, length: usize) -> Result<[u8; HEADER], HttpFrameError> {
+    let max = if kind == HttpFrameKind::Data { MAX_PAYLOAD } else { MAX_HEAD };
+    let short = u32::try_from(length).ok().filter(|_| length <= max);
+    let [_, a, b, c] = short.ok_or(HttpFrameError::Length { length, max })?.to_be_bytes();
     Ok([kind as u8 + 1, a, b, c])
 }
 
 /// What a peer said that is no message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FrameError {
+pub enum HttpFrameError {
     /// A frame is longer than one of its kind may be.
-    #[error("a frame of {length} bytes, where at most {most} are allowed")]
+    #[error("a frame of {length} bytes, where at most {max} are allowed")]
     Length {
         /// Its length.
         length: usize,
         /// The longest one.
-        most: usize,
+        max: usize,
     },
     /// The stream ended within a frame.
     #[error("the stream ended within a frame")]
@@ -58,7 +58,7 @@ pub enum FrameError {
 
 /// What was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Piece {
+pub(crate) enum MessagePiece {
     /// A whole head.
     Head(Bytes),
     /// Some of the body: a frame of it may come in several pieces.
@@ -70,31 +70,31 @@ pub(crate) enum Piece {
 }
 
 #[derive(Debug)]
-enum State {
+enum HttpDecoderState {
     /// So many bytes of a frame's header are here.
     Header([u8; HEADER], usize),
     /// So many bytes of the body are left of the frame.
     Data(usize),
     /// So many bytes are left of a frame that is read as a whole.
-    Whole(Kind, BytesMut, usize),
+    Buffered(HttpFrameKind, BytesMut, usize),
     /// So many bytes are left of a frame of a kind that a later release may know.
     Skip(usize),
 }
 
 /// Takes the chunks of a stream, and gives their pieces. Holds at most one head beside the chunk.
 #[derive(Debug)]
-pub(crate) struct Decoder {
+pub(crate) struct HttpFrameDecoder {
     chunk: Bytes,
-    state: State,
+    state: HttpDecoderState,
 }
 
-impl Default for Decoder {
+impl Default for HttpFrameDecoder {
     fn default() -> Self {
-        Self { chunk: Bytes::new(), state: State::Header([0; HEADER], 0) }
+        Self { chunk: Bytes::new(), state: HttpDecoderState::Header([0; HEADER], 0) }
     }
 }
 
-impl Decoder {
+impl HttpFrameDecoder {
     /// Adds the next chunk, once there is [no further piece](Self::next).
     pub(crate) fn push(&mut self, chunk: Bytes) {
         if self.chunk.is_empty() {
@@ -105,15 +105,15 @@ impl Decoder {
     }
 
     /// Whether the stream may end here.
-    pub(crate) fn is_whole(&self) -> bool {
-        self.chunk.is_empty() && matches!(self.state, State::Header(_, 0))
+    pub(crate) fn is_at_boundary(&self) -> bool {
+        self.chunk.is_empty() && matches!(self.state, HttpDecoderState::Header(_, 0))
     }
 
     /// The next piece of what was added; `None` if more must be added first.
     ///
     /// # Errors
     /// A frame is too long.
-    pub(crate) fn next(&mut self) -> Result<Option<Piece>, FrameError> {
+    pub(crate) fn next(&mut self) -> Result<Option<MessagePiece>, HttpFrameError> {
         while !self.chunk.is_empty() {
             if let Some(piece) = self.step()? {
                 return Ok(Some(piece));
@@ -122,73 +122,80 @@ impl Decoder {
         Ok(None)
     }
 
-    fn step(&mut self) -> Result<Option<Piece>, FrameError> {
+    fn step(&mut self) -> Result<Option<MessagePiece>, HttpFrameError> {
         match &mut self.state {
-            State::Header(bytes, filled) => {
+            HttpDecoderState::Header(bytes, filled) => {
                 let count = self.chunk.len().min(HEADER - *filled);
                 self.chunk.copy_to_slice(&mut bytes[*filled..*filled + count]);
                 *filled += count;
                 if *filled == HEADER {
                     let bytes = *bytes;
-                    return self.begin(bytes);
+                    return self.begin_frame(bytes);
                 }
             }
-            State::Data(left) => {
+            HttpDecoderState::Data(left) => {
                 let piece = self.chunk.split_to(self.chunk.len().min(*left));
                 *left -= piece.len();
                 if *left == 0 {
-                    self.state = State::Header([0; HEADER], 0);
+                    self.state = HttpDecoderState::Header([0; HEADER], 0);
                 }
-                return Ok(Some(Piece::Data(piece)));
+                return Ok(Some(MessagePiece::Data(piece)));
             }
-            State::Whole(kind, so_far, left) => {
+            HttpDecoderState::Buffered(kind, so_far, left) => {
                 let more = self.chunk.split_to(self.chunk.len().min(*left));
                 *left -= more.len();
                 so_far.extend_from_slice(&more);
                 if *left == 0 {
-                    let (kind, whole) = (*kind, mem::take(so_far).freeze());
-                    return Ok(Some(self.whole(kind, whole)));
+                    let (kind, complete_frame) = (*kind, mem::take(so_far).freeze());
+                    return Ok(Some(self.complete_frame(kind, complete_frame)));
                 }
             }
-            State::Skip(left) => {
+            HttpDecoderState::Skip(left) => {
                 let count = self.chunk.len().min(*left);
                 self.chunk.advance(count);
                 *left -= count;
                 if *left == 0 {
-                    self.state = State::Header([0; HEADER], 0);
+                    self.state = HttpDecoderState::Header([0; HEADER], 0);
                 }
             }
         }
         Ok(None)
     }
 
-    fn begin(&mut self, [kind, a, b, c]: [u8; HEADER]) -> Result<Option<Piece>, FrameError> {
+    fn begin_frame(&mut self, [kind, a, b, c]: [u8; HEADER]) -> Result<Option<MessagePiece>, HttpFrameError> {
         let length = u32::from_be_bytes([0, a, b, c]) as usize;
-        let kind = Kind::from_byte(kind);
+        let kind = HttpFrameKind::from_byte(kind);
         self.state = match kind {
-            _ if length == 0 && !matches!(kind, Some(Kind::Head | Kind::Trailers | Kind::Reset)) => {
-                State::Header([0; HEADER], 0)
+            _ if length == 0
+                && !matches!(
+                    kind,
+                    Some(HttpFrameKind::Head | HttpFrameKind::Trailers | HttpFrameKind::Reset)
+                ) =>
+            {
+                HttpDecoderState::Header([0; HEADER], 0)
             }
-            None => State::Skip(length),
-            Some(Kind::Data) => State::Data(length),
-            Some(_) if length > MAX_HEAD => return Err(FrameError::Length { length, most: MAX_HEAD }),
+            None => HttpDecoderState::Skip(length),
+            Some(HttpFrameKind::Data) => HttpDecoderState::Data(length),
+            Some(_) if length > MAX_HEAD => return Err(HttpFrameError::Length { length, max: MAX_HEAD }),
             Some(kind) if length <= self.chunk.len() => {
-                let whole = self.chunk.split_to(length);
-                return Ok(Some(self.whole(kind, whole)));
+                let complete_frame = self.chunk.split_to(length);
+                return Ok(Some(self.complete_frame(kind, complete_frame)));
             }
             // grows as bytes arrive, not by what the peer says
-            Some(kind) => State::Whole(kind, BytesMut::new(), length),
+            Some(kind) => HttpDecoderState::Buffered(kind, BytesMut::new(), length),
         };
         Ok(None)
     }
 
-    fn whole(&mut self, kind: Kind, bytes: Bytes) -> Piece {
-        self.state = State::Header([0; HEADER], 0);
+    fn complete_frame(&mut self, kind: HttpFrameKind, bytes: Bytes) -> MessagePiece {
+        self.state = HttpDecoderState::Header([0; HEADER], 0);
         match kind {
-            Kind::Trailers => Piece::Trailers(bytes),
+            HttpFrameKind::Trailers => MessagePiece::Trailers(bytes),
             // one of another length says as much as an unknown code does
-            Kind::Reset => Piece::Reset(bytes[..].try_into().map_or(u32::MAX, u32::from_be_bytes)),
-            Kind::Head | Kind::Data => Piece::Head(bytes),
+            HttpFrameKind::Reset => {
+                MessagePiece::Reset(bytes[..].try_into().map_or(u32::MAX, u32::from_be_bytes))
+            }
+            HttpFrameKind::Head | HttpFrameKind::Data => MessagePiece::Head(bytes),
         }
     }
 }
@@ -198,24 +205,24 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn frame(kind: Kind, payload: &[u8]) -> Vec<u8> {
+    fn frame(kind: HttpFrameKind, payload: &[u8]) -> Vec<u8> {
         [&header(kind, payload.len()).unwrap()[..], payload].concat()
     }
 
-    fn read(chunks: impl IntoIterator<Item = Bytes>) -> Result<(Vec<Piece>, bool), FrameError> {
-        let (mut decoder, mut pieces) = (Decoder::default(), Vec::new());
+    fn read(chunks: impl IntoIterator<Item = Bytes>) -> Result<(Vec<MessagePiece>, bool), HttpFrameError> {
+        let (mut decoder, mut pieces) = (HttpFrameDecoder::default(), Vec::new());
         for chunk in chunks {
             decoder.push(chunk);
             while let Some(piece) = decoder.next()? {
                 match (pieces.last_mut(), piece) {
-                    (Some(Piece::Data(before)), Piece::Data(more)) => {
+                    (Some(MessagePiece::Data(before)), MessagePiece::Data(more)) => {
                         *before = [before.clone(), more].concat().into();
                     }
                     (_, piece) => pieces.push(piece),
                 }
             }
         }
-        Ok((pieces, decoder.is_whole()))
+        Ok((pieces, decoder.is_at_boundary()))
     }
 
     proptest! {
@@ -229,8 +236,8 @@ mod tests {
             let half = body.len() / 2;
             let unknown = [&[9, 0, 0, 5][..], b"later"].concat();
             let all: Bytes = [
-                frame(Kind::Head, &head), unknown, frame(Kind::Data, &body[..half]), frame(Kind::Data, &body[half..]),
-                frame(Kind::Trailers, &trailers),
+                frame(HttpFrameKind::Head, &head), unknown, frame(HttpFrameKind::Data, &body[..half]), frame(HttpFrameKind::Data, &body[half..]),
+                frame(HttpFrameKind::Trailers, &trailers),
             ].concat().into();
             let mut rest = all;
             let mut cuts = cuts.into_iter().cycle();
@@ -240,7 +247,7 @@ mod tests {
             });
             let (pieces, whole) = read(chunks).unwrap();
             prop_assert!(whole);
-            let expected = vec![Piece::Head(head.into()), Piece::Data(body.into()), Piece::Trailers(trailers.into())];
+            let expected = vec![MessagePiece::Head(head.into()), MessagePiece::Data(body.into()), MessagePiece::Trailers(trailers.into())];
             prop_assert_eq!(pieces, expected);
         }
 
@@ -252,11 +259,11 @@ mod tests {
 
     #[test]
     fn a_head_has_a_limit_and_an_end() {
-        let long = FrameError::Length { length: MAX_HEAD + 1, most: MAX_HEAD };
-        assert_eq!(header(Kind::Head, MAX_HEAD + 1), Err(long));
+        let long = HttpFrameError::Length { length: MAX_HEAD + 1, max: MAX_HEAD };
+        assert_eq!(header(HttpFrameKind::Head, MAX_HEAD + 1), Err(long));
         let [_, a, b, c] = u32::try_from(MAX_HEAD + 1).unwrap().to_be_bytes();
         assert_eq!(read([Bytes::from(vec![1, a, b, c])]), Err(long));
-        let (pieces, whole) = read([Bytes::from(frame(Kind::Head, b"hello")).slice(..7)]).unwrap();
+        let (pieces, whole) = read([Bytes::from(frame(HttpFrameKind::Head, b"hello")).slice(..7)]).unwrap();
         assert!(pieces.is_empty() && !whole);
     }
 }

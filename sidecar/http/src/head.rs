@@ -1,7 +1,9 @@
 //! The head of a message in a frame: numbers, then texts with their lengths. Names of fields are in lower case.
 
-use crate::fields;
-use crate::http1::{MAX_FIELDS, Phrase, Written, readable, rewritten, with_path};
+use crate::headers;
+use crate::http1::{
+    MAX_HEADER_COUNT, RawTarget, ReasonPhrase, forwarded_target, normalize_target, with_path,
+};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::header::{
     CONNECTION, CONTENT_LENGTH, EXPECT, HOST, HeaderName, HeaderValue, TRANSFER_ENCODING, UPGRADE,
@@ -27,7 +29,7 @@ const TUNNEL_AFTER_BODY: u8 = 4;
 pub struct HeadError(pub(crate) &'static str);
 
 /// What a request and an answer have in common.
-pub trait Head: Sized {
+pub trait HeadCodec: Sized {
     /// Adds it to `out`.
     ///
     /// # Errors
@@ -53,9 +55,9 @@ pub struct RequestHead {
     /// What is asked for; none with `CONNECT`.
     pub path: Option<PathAndQuery>,
     /// The same as the application gets it, where it was written in a way that `path` cannot have.
-    written: Option<Bytes>,
+    raw_target: Option<Bytes>,
     /// The fields, without `Host` and those of the connection.
-    pub fields: HeaderMap,
+    pub headers: HeaderMap,
     /// The protocol that the caller would change to.
     pub upgrade: Option<HeaderValue>,
     /// There is no body and there are no trailers.
@@ -72,7 +74,7 @@ pub struct ResponseHead {
     /// Its reason phrase, where that is another one than in the standards.
     pub phrase: Option<HeaderValue>,
     /// The fields, without those of the connection.
-    pub fields: HeaderMap,
+    pub headers: HeaderMap,
     /// The protocol that is changed to.
     pub upgrade: Option<HeaderValue>,
     /// There is no body and there are no trailers.
@@ -85,50 +87,52 @@ impl RequestHead {
     /// # Errors
     /// What it is for cannot be told for certain.
     pub fn of<B: Body>(request: &mut Request<B>) -> Result<Self, HeadError> {
-        let mut fields = std::mem::take(request.headers_mut());
-        let authority = fields::authority(request.uri(), &mut fields).map_err(HeadError)?;
+        let mut headers = std::mem::take(request.headers_mut());
+        let authority = headers::authority(request.uri(), &mut headers).map_err(HeadError)?;
         if authority.is_none() && request.version() == Version::HTTP_11 {
             return Err(HeadError("a request has no Host"));
         }
         let connects = request.method() == Method::CONNECT;
         let upgrade =
-            fields::from_application(&mut fields).filter(|upgrade| !fields::hides_requests(upgrade));
+            headers::sanitize_from_app(&mut headers).filter(|upgrade| !headers::hides_requests(upgrade));
         // servers may change to the protocol without having read a body that has no meaning (RFC 9110 section 9.3.1)
         let no_body = request.body().is_end_stream();
         let upgrade = upgrade.filter(|_| no_body || !matches!(*request.method(), Method::GET | Method::HEAD));
         if connects {
-            fields.remove(CONTENT_LENGTH);
+            headers.remove(CONTENT_LENGTH);
         }
         if request.version() == Version::HTTP_2 {
-            fields::join_cookies(&mut fields);
+            headers::join_cookies(&mut headers);
         }
         if request.version() == Version::HTTP_10 || request.body().is_end_stream() {
             // nobody waits with a body
-            fields.remove(EXPECT);
+            headers.remove(EXPECT);
         }
         let path = request.uri().path_and_query().filter(|_| !connects).map(rooted).transpose()?;
         if path.is_none() && !connects {
-            return Err(NO_PATH);
+            return Err(INVALID_PATH);
         }
-        let written = request.extensions_mut().remove::<Written>();
+        let raw_target = request.extensions_mut().remove::<RawTarget>();
         Self {
             method: request.method().clone(),
             version: request.version(),
             authority,
-            written: written.zip(path.as_ref()).and_then(|(Written(text), path)| rewritten(&text, path)),
+            raw_target: raw_target
+                .zip(path.as_ref())
+                .and_then(|(RawTarget(text), path)| forwarded_target(&text, path)),
             path,
-            fields,
+            headers,
             empty: no_body && upgrade.is_none() && !connects,
             body_first: !no_body && upgrade.is_some(),
             upgrade,
         }
-        .checked()
+        .validated()
     }
 
     /// It, if its length can be that of its body.
-    fn checked(self) -> Result<Self, HeadError> {
+    fn validated(self) -> Result<Self, HeadError> {
         let empty = self.empty || (self.may_tunnel() && !self.body_first);
-        if fields::may_be_length(&self.fields, empty) {
+        if headers::is_valid_length(&self.headers, empty) {
             Ok(self)
         } else {
             Err(HeadError("a request has another length than it says"))
@@ -151,13 +155,13 @@ impl RequestHead {
         let mut request = Request::new(body);
         let mut target = Parts::default();
         target.path_and_query.clone_from(&self.path);
-        *request.headers_mut() = self.fields.clone();
+        *request.headers_mut() = self.headers.clone();
         if version == Version::HTTP_2 {
             // a field of connections, which HTTP/2 does not have
             request.headers_mut().remove(TRANSFER_ENCODING);
             *request.version_mut() = Version::HTTP_2;
-            let nobody = || Authority::from_static("localhost");
-            target.authority = Some(self.authority.clone().unwrap_or_else(nobody));
+            let default_host = || Authority::from_static("localhost");
+            target.authority = Some(self.authority.clone().unwrap_or_else(default_host));
             target.scheme = self.path.as_ref().map(|_| Scheme::HTTP);
         } else {
             if let Some(host) = &self.authority {
@@ -167,8 +171,8 @@ impl RequestHead {
             if self.method == Method::CONNECT {
                 target.authority.clone_from(&self.authority);
             }
-            if let Some(written) = &self.written {
-                request.extensions_mut().insert(Written(written.clone()));
+            if let Some(raw_target) = &self.raw_target {
+                request.extensions_mut().insert(RawTarget(raw_target.clone()));
             }
             if let Some(protocol) = &self.upgrade {
                 request.headers_mut().insert(UPGRADE, protocol.clone());
@@ -196,14 +200,14 @@ impl RequestHead {
     ///
     /// # Errors
     /// It is no path.
-    pub fn ask_for(&mut self, path: &str) -> Result<(), HeadError> {
-        let Some(asked) = &mut self.path else { return Ok(()) };
-        if asked.path() != path {
-            let query = asked.query().map(|query| format!("?{query}")).unwrap_or_default();
-            *asked = PathAndQuery::try_from(format!("{path}{query}")).map_err(|_| NO_PATH)?;
+    pub fn set_path(&mut self, path: &str) -> Result<(), HeadError> {
+        let Some(current) = &mut self.path else { return Ok(()) };
+        if current.path() != path {
+            let query = current.query().map(|query| format!("?{query}")).unwrap_or_default();
+            *current = PathAndQuery::try_from(format!("{path}{query}")).map_err(|_| INVALID_PATH)?;
         }
         // the application gets the path that was compared
-        self.written = self.written.take().and_then(|written| with_path(&written, asked));
+        self.raw_target = self.raw_target.take().and_then(|raw_target| with_path(&raw_target, current));
         Ok(())
     }
 
@@ -218,55 +222,55 @@ impl RequestHead {
     }
 }
 
-const NO_PATH: HeadError = HeadError("a request has no path");
+const INVALID_PATH: HeadError = HeadError("a request has no path");
 
 /// `path` with a slash before it: a target may leave that out before its query, as in `http://host?query`.
 fn rooted(path: &PathAndQuery) -> Result<PathAndQuery, HeadError> {
     if path.as_str().starts_with('?') {
         // it is shown with the slash
-        return PathAndQuery::try_from(path.to_string()).map_err(|_| NO_PATH);
+        return PathAndQuery::try_from(path.to_string()).map_err(|_| INVALID_PATH);
     }
     Ok(path.clone())
 }
 
 /// What a peer says that is asked for. Anything else than a path would be read by the application as whom it is for.
-fn path_of(text: Bytes, method: &Method) -> Result<Option<PathAndQuery>, HeadError> {
+fn parse_path(text: Bytes, method: &Method) -> Result<Option<PathAndQuery>, HeadError> {
     match &*text {
         [] if method == Method::CONNECT => Ok(None),
         [b'/', ..] | b"*" if method != Method::CONNECT => {
-            PathAndQuery::from_maybe_shared(text).map(Some).map_err(|_| NO_PATH)
+            PathAndQuery::from_maybe_shared(text).map(Some).map_err(|_| INVALID_PATH)
         }
-        _ => Err(NO_PATH),
+        _ => Err(INVALID_PATH),
     }
 }
 
-fn authority_of(text: Bytes) -> Result<Option<Authority>, HeadError> {
-    const NO_AUTHORITY: HeadError = HeadError("no authority");
+fn parse_authority(text: Bytes) -> Result<Option<Authority>, HeadError> {
+    const INVALID_AUTHORITY: HeadError = HeadError("no authority");
     if text.is_empty() {
         return Ok(None);
     }
-    let authority = Authority::from_maybe_shared(text).map_err(|_| NO_AUTHORITY)?;
-    if fields::has_user(&authority) { Err(NO_AUTHORITY) } else { Ok(Some(authority)) }
+    let authority = Authority::from_maybe_shared(text).map_err(|_| INVALID_AUTHORITY)?;
+    if headers::has_userinfo(&authority) { Err(INVALID_AUTHORITY) } else { Ok(Some(authority)) }
 }
 
 impl ResponseHead {
     /// One with `status` and `fields`, that nothing follows if it is `empty`.
-    pub fn new(status: StatusCode, fields: HeaderMap, empty: bool) -> Self {
-        Self { status, phrase: None, fields, upgrade: None, empty }
+    pub fn new(status: StatusCode, headers: HeaderMap, empty: bool) -> Self {
+        Self { status, phrase: None, headers, upgrade: None, empty }
     }
 
     /// That of `response`, as an application sent it.
     pub fn of<B: Body>(response: &mut Response<B>) -> Self {
-        let mut fields = std::mem::take(response.headers_mut());
-        let upgrade = fields::from_application(&mut fields);
+        let mut headers = std::mem::take(response.headers_mut());
+        let upgrade = headers::sanitize_from_app(&mut headers);
         let upgrade = upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS);
         let empty = response.body().is_end_stream() && upgrade.is_none();
-        let phrase = response.extensions_mut().remove().map(|Phrase(phrase)| phrase);
-        Self { status: response.status(), phrase, fields, upgrade, empty }
+        let phrase = response.extensions_mut().remove().map(|ReasonPhrase(phrase)| phrase);
+        Self { status: response.status(), phrase, headers, upgrade, empty }
     }
 
     /// Whether another head follows.
-    pub fn is_early(&self) -> bool {
+    pub fn is_interim(&self) -> bool {
         self.status.is_informational() && self.status != StatusCode::SWITCHING_PROTOCOLS
     }
 
@@ -285,11 +289,11 @@ fn is_tunnel(status: StatusCode, method: &Method) -> bool {
     status == StatusCode::SWITCHING_PROTOCOLS || (method == Method::CONNECT && status.is_success())
 }
 
-impl Head for RequestHead {
+impl HeadCodec for RequestHead {
     fn write(&self, out: &mut BytesMut) -> Result<(), HeadError> {
-        let (at_once, later) =
+        let (immediate, later) =
             if self.body_first { (None, &self.upgrade) } else { (self.upgrade.as_ref(), &None) };
-        out.put_u8(flags(self.empty, at_once) | if later.is_some() { TUNNEL_AFTER_BODY } else { 0 });
+        out.put_u8(flags(self.empty, immediate) | if later.is_some() { TUNNEL_AFTER_BODY } else { 0 });
         out.put_u8(match self.version {
             Version::HTTP_10 => 10,
             Version::HTTP_2 => 20,
@@ -298,14 +302,14 @@ impl Head for RequestHead {
         text(out, self.method.as_str().as_bytes())?;
         text(out, self.authority.as_ref().map_or("", Authority::as_str).as_bytes())?;
         text(out, self.path.as_ref().map_or("", PathAndQuery::as_str).as_bytes())?;
-        write_fields(out, at_once, &self.fields)?;
+        write_headers(out, immediate, &self.headers)?;
         if let Some(upgrade) = later {
             text(out, UPGRADE.as_str().as_bytes())?;
             text(out, upgrade.as_bytes())?;
         }
-        if let Some(written) = &self.written {
+        if let Some(raw_target) = &self.raw_target {
             text(out, TARGET.as_str().as_bytes())?;
-            text(out, written)?;
+            text(out, raw_target)?;
         }
         Ok(())
     }
@@ -313,18 +317,19 @@ impl Head for RequestHead {
     fn read(mut bytes: Bytes) -> Result<Self, HeadError> {
         let (flags, version) = (read_u8(&mut bytes)?, read_u8(&mut bytes)?);
         let method = Method::from_bytes(&read_text(&mut bytes)?).map_err(|_| HeadError("no method"))?;
-        let authority = authority_of(read_text(&mut bytes)?)?;
-        let path = path_of(read_text(&mut bytes)?, &method)?;
-        let (upgrade, mut fields) = read_fields(&mut bytes, flags)?;
-        let written = fields.remove(TARGET).map(|written| Bytes::copy_from_slice(written.as_bytes()));
-        if written.as_ref().is_some_and(|written| readable(written) != path) {
+        let authority = parse_authority(read_text(&mut bytes)?)?;
+        let path = parse_path(read_text(&mut bytes)?, &method)?;
+        let (upgrade, mut headers) = read_headers(&mut bytes, flags)?;
+        let raw_target =
+            headers.remove(TARGET).map(|raw_target| Bytes::copy_from_slice(raw_target.as_bytes()));
+        if raw_target.as_ref().is_some_and(|raw_target| normalize_target(raw_target) != path) {
             return Err(HeadError("a request is written in another way than for its path"));
         }
-        let body_first = flags & TUNNEL_AFTER_BODY != 0 && fields.contains_key(UPGRADE);
-        let upgrade = if body_first { fields.remove(UPGRADE) } else { upgrade };
+        let body_first = flags & TUNNEL_AFTER_BODY != 0 && headers.contains_key(UPGRADE);
+        let upgrade = if body_first { headers.remove(UPGRADE) } else { upgrade };
         Self {
             method,
-            written,
+            raw_target,
             body_first,
             version: match version {
                 10 => Version::HTTP_10,
@@ -333,19 +338,19 @@ impl Head for RequestHead {
             },
             authority,
             path,
-            fields,
-            upgrade: upgrade.filter(|upgrade| !fields::hides_requests(upgrade)),
+            headers,
+            upgrade: upgrade.filter(|upgrade| !headers::hides_requests(upgrade)),
             empty: flags & EMPTY != 0,
         }
-        .checked()
+        .validated()
     }
 }
 
-impl Head for ResponseHead {
+impl HeadCodec for ResponseHead {
     fn write(&self, out: &mut BytesMut) -> Result<(), HeadError> {
         out.put_u8(flags(self.empty, self.upgrade.as_ref()));
         out.put_u16(self.status.as_u16());
-        write_fields(out, self.upgrade.as_ref(), &self.fields)?;
+        write_headers(out, self.upgrade.as_ref(), &self.headers)?;
         if let Some(phrase) = &self.phrase {
             text(out, PHRASE.as_str().as_bytes())?;
             text(out, phrase.as_bytes())?;
@@ -356,63 +361,63 @@ impl Head for ResponseHead {
     fn read(mut bytes: Bytes) -> Result<Self, HeadError> {
         let flags = read_u8(&mut bytes)?;
         let status = StatusCode::from_u16(read_u16(&mut bytes)?).map_err(|_| HeadError("no status"))?;
-        let (upgrade, mut fields) = read_fields(&mut bytes, flags)?;
-        fields::of_connection(&mut fields);
-        let phrase = fields.remove(PHRASE);
-        Ok(Self { status, phrase, fields, upgrade, empty: flags & EMPTY != 0 })
+        let (upgrade, mut headers) = read_headers(&mut bytes, flags)?;
+        headers::strip_hop_by_hop(&mut headers);
+        let phrase = headers.remove(PHRASE);
+        Ok(Self { status, phrase, headers, upgrade, empty: flags & EMPTY != 0 })
     }
 }
 
 /// Adds `fields` to `out`, as trailers have them.
-pub(crate) fn write_trailers(out: &mut BytesMut, fields: &HeaderMap) -> Result<(), HeadError> {
-    write_fields(out, None, fields)
+pub(crate) fn write_trailers(out: &mut BytesMut, headers: &HeaderMap) -> Result<(), HeadError> {
+    write_headers(out, None, headers)
 }
 
 /// Reads what [`write_trailers`] wrote. There are applications that take trailers for fields of the head, so that the same is taken out.
 pub(crate) fn read_trailers(mut bytes: Bytes) -> Result<HeaderMap, HeadError> {
-    let mut fields = read_fields(&mut bytes, 0)?.1;
-    fields::from_peer(&mut fields);
-    Ok(fields)
+    let mut headers = read_headers(&mut bytes, 0)?.1;
+    headers::sanitize_from_peer(&mut headers);
+    Ok(headers)
 }
 
 fn flags(empty: bool, upgrade: Option<&HeaderValue>) -> u8 {
     (if empty { EMPTY } else { 0 }) | (if upgrade.is_some() { TUNNEL } else { 0 })
 }
 
-fn write_fields(
+fn write_headers(
     out: &mut BytesMut,
     upgrade: Option<&HeaderValue>,
-    fields: &HeaderMap,
+    headers: &HeaderMap,
 ) -> Result<(), HeadError> {
-    if fields.len() > MAX_FIELDS {
+    if headers.len() > MAX_HEADER_COUNT {
         return Err(HeadError("it has more than 256 fields"));
     }
     if let Some(upgrade) = upgrade {
         text(out, upgrade.as_bytes())?;
     }
-    for (name, value) in fields {
+    for (name, value) in headers {
         text(out, name.as_str().as_bytes())?;
         text(out, value.as_bytes())?;
     }
     Ok(())
 }
 
-fn read_fields(bytes: &mut Bytes, flags: u8) -> Result<(Option<HeaderValue>, HeaderMap), HeadError> {
+fn read_headers(bytes: &mut Bytes, flags: u8) -> Result<(Option<HeaderValue>, HeaderMap), HeadError> {
     let upgrade = if flags & TUNNEL == 0 { None } else { Some(read_value(bytes)?) };
-    let mut fields = HeaderMap::with_capacity(16);
+    let mut headers = HeaderMap::with_capacity(16);
     for count in 0.. {
         if bytes.is_empty() {
             break;
         }
         // the mesh may add two
-        if count >= MAX_FIELDS + 2 {
+        if count >= MAX_HEADER_COUNT + 2 {
             return Err(HeadError("it has more than 256 fields"));
         }
         let name = HeaderName::from_bytes(&read_text(bytes)?).map_err(|_| HeadError("no name of a field"))?;
         let value = read_value(bytes)?;
-        fields.try_append(name, value).map_err(|_| HeadError("too many fields"))?;
+        headers.try_append(name, value).map_err(|_| HeadError("too many fields"))?;
     }
-    Ok((upgrade, fields))
+    Ok((upgrade, headers))
 }
 
 fn text(out: &mut BytesMut, text: &[u8]) -> Result<(), HeadError> {
@@ -421,20 +426,20 @@ fn text(out: &mut BytesMut, text: &[u8]) -> Result<(), HeadError> {
     Ok(())
 }
 
-const SHORT: HeadError = HeadError("it ends too early");
+const TRUNCATED: HeadError = HeadError("it ends too early");
 
 fn read_u8(bytes: &mut Bytes) -> Result<u8, HeadError> {
-    bytes.try_get_u8().map_err(|_| SHORT)
+    bytes.try_get_u8().map_err(|_| TRUNCATED)
 }
 
 fn read_u16(bytes: &mut Bytes) -> Result<u16, HeadError> {
-    bytes.try_get_u16().map_err(|_| SHORT)
+    bytes.try_get_u16().map_err(|_| TRUNCATED)
 }
 
 fn read_text(bytes: &mut Bytes) -> Result<Bytes, HeadError> {
     let length = usize::from(read_u16(bytes)?);
     if length > bytes.len() {
-        return Err(SHORT);
+        return Err(TRUNCATED);
     }
     Ok(bytes.split_to(length))
 }
@@ -449,7 +454,7 @@ mod tests {
     use http_body_util::{Empty, Full};
     use proptest::prelude::*;
 
-    fn again<H: Head>(head: &H) -> H {
+    fn again<H: HeadCodec>(head: &H) -> H {
         let mut out = BytesMut::new();
         head.write(&mut out).unwrap();
         H::read(out.freeze()).unwrap()
@@ -477,7 +482,7 @@ mod tests {
             let path = head.path.as_ref().map_or("-", PathAndQuery::as_str);
             assert_eq!(format!("{} {authority} {path}", head.method), expected);
             assert_eq!((head.version, head.empty), (version, method != "CONNECT"), "{expected}");
-            assert_eq!(head.fields.get_all("x-a").iter().count(), 2);
+            assert_eq!(head.headers.get_all("x-a").iter().count(), 2);
         }
     }
 
@@ -516,11 +521,11 @@ mod tests {
             let mut out = BytesMut::from(&[flags, 11][..]);
             ["GET", "a.shop", "/x"].iter().for_each(|part| text(&mut out, part.as_bytes()).unwrap());
             let upgrade = (flags & TUNNEL != 0).then(|| HeaderValue::from_static("websocket"));
-            let mut fields = HeaderMap::new();
+            let mut headers = HeaderMap::new();
             for length in lengths {
-                fields.append(CONTENT_LENGTH, length.parse().unwrap());
+                headers.append(CONTENT_LENGTH, length.parse().unwrap());
             }
-            write_fields(&mut out, upgrade.as_ref(), &fields).unwrap();
+            write_headers(&mut out, upgrade.as_ref(), &headers).unwrap();
             RequestHead::read(out.freeze()).is_ok()
         };
         assert!(said(0, &["34"]) && said(EMPTY, &["0"]) && said(TUNNEL, &["0"]) && said(EMPTY, &[]));
@@ -541,19 +546,19 @@ mod tests {
     fn a_path_is_replaced_and_its_query_stays() {
         let mut request = Request::get("http://a.shop/x/../y?z=/../1").body(Empty::<Bytes>::new()).unwrap();
         let mut head = RequestHead::of(&mut request).unwrap();
-        head.ask_for("/y").unwrap();
+        head.set_path("/y").unwrap();
         assert_eq!(head.target().unwrap(), "http://a.shop/y?z=/../1");
-        assert!(head.ask_for("/a b").is_err());
+        assert!(head.set_path("/a b").is_err());
     }
 
     #[test]
     fn nobody_says_who_calls_in_trailers() {
-        let mut fields = HeaderMap::new();
+        let mut headers = HeaderMap::new();
         for name in ["x-forwarded-client-cert", "causeway-reason", "grpc-status"] {
-            fields.insert(name, "1".parse().unwrap());
+            headers.insert(name, "1".parse().unwrap());
         }
         let mut out = BytesMut::new();
-        write_trailers(&mut out, &fields).unwrap();
+        write_trailers(&mut out, &headers).unwrap();
         let read = read_trailers(out.freeze()).unwrap();
         assert_eq!(read.keys().map(HeaderName::as_str).collect::<Vec<_>>(), ["grpc-status"]);
     }
@@ -561,13 +566,13 @@ mod tests {
     #[test]
     fn answers_are_read_as_they_were_written() {
         let build = || Response::builder().header("connection", "upgrade").header("upgrade", "websocket");
-        let moved = Response::builder().extension(Phrase("Moved Temporarily".parse().unwrap()));
+        let moved = Response::builder().extension(ReasonPhrase("Moved Temporarily".parse().unwrap()));
         let head = again(&ResponseHead::of(&mut moved.status(302).body(Empty::<Bytes>::new()).unwrap()));
-        assert_eq!((head.phrase.unwrap(), head.fields.len()), ("Moved Temporarily".parse().unwrap(), 0));
+        assert_eq!((head.phrase.unwrap(), head.headers.len()), ("Moved Temporarily".parse().unwrap(), 0));
         let mut switching = build().status(101).body(Empty::<Bytes>::new()).unwrap();
         let head = again(&ResponseHead::of(&mut switching));
         assert_eq!(
-            (head.upgrade.unwrap(), head.empty, head.fields.len()),
+            (head.upgrade.unwrap(), head.empty, head.headers.len()),
             ("websocket".parse().unwrap(), false, 0)
         );
         let mut plain = build().status(404).body(Full::new(Bytes::from("no"))).unwrap();

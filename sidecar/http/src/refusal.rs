@@ -1,6 +1,6 @@
 //! The answers that the mesh itself makes: a status, one reason from the documented list, which hop says so, and a text for people.
 
-use crate::fields::{HOP, REASON};
+use crate::headers::{HOP, REASON};
 use bytes::Bytes;
 use causeway_wire::CloseCode;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, WWW_AUTHENTICATE};
@@ -18,25 +18,25 @@ const INVALID_TOKEN: HeaderValue = HeaderValue::from_static("Bearer error=\"inva
 pub const RATE_LIMITED: &str = "rate-limited";
 
 /// Whether an answer with `fields` refuses a client for its [rate](RATE_LIMITED).
-pub fn is_limited(fields: &HeaderMap) -> bool {
-    fields.get(REASON).is_some_and(|reason| reason == RATE_LIMITED)
+pub fn is_rate_limited(headers: &HeaderMap) -> bool {
+    headers.get(REASON).is_some_and(|reason| reason == RATE_LIMITED)
 }
 
 /// Whether an answer with `fields` says that access policies deny the request.
-pub fn is_denied(fields: &HeaderMap) -> bool {
-    fields.get(REASON).is_some_and(|reason| reason == CloseCode::Denied.reason())
+pub fn is_denied(headers: &HeaderMap) -> bool {
+    headers.get(REASON).is_some_and(|reason| reason == CloseCode::Denied.reason())
 }
 
 /// Which part of the mesh makes an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hop {
+pub enum RefusingHop {
     /// The sidecar of the caller.
     Client,
     /// The sidecar of the called workload.
     Server,
 }
 
-impl Hop {
+impl RefusingHop {
     /// As the field says it.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -48,14 +48,14 @@ impl Hop {
 
 /// Why a request was not answered by an application.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct HttpRefusal {
     /// The stable word.
     pub reason: &'static str,
     /// For people; what only the operator of the other side should know is not in it.
     pub text: String,
 }
 
-impl Refusal {
+impl HttpRefusal {
     /// The status that says it: whose fault it is.
     pub fn status(&self) -> StatusCode {
         let status = match CloseCode::from_reason(self.reason) {
@@ -98,25 +98,25 @@ impl Refusal {
     }
 
     /// The answer that `hop` gives to a request, or to a gRPC call (which knows no other status than 200).
-    pub fn answer(&self, hop: Hop, grpc: bool) -> (StatusCode, HeaderMap, Bytes) {
-        let (status, mut fields) = (self.status(), HeaderMap::with_capacity(8));
-        fields.insert(REASON, HeaderValue::from_static(self.reason));
-        fields.insert(HOP, HeaderValue::from_static(hop.as_str()));
+    pub fn to_response(&self, hop: RefusingHop, grpc: bool) -> (StatusCode, HeaderMap, Bytes) {
+        let (status, mut headers) = (self.status(), HeaderMap::with_capacity(8));
+        headers.insert(REASON, HeaderValue::from_static(self.reason));
+        headers.insert(HOP, HeaderValue::from_static(hop.as_str()));
         if status == StatusCode::UNAUTHORIZED {
-            fields.insert(WWW_AUTHENTICATE, INVALID_TOKEN);
+            headers.insert(WWW_AUTHENTICATE, INVALID_TOKEN);
         }
         if grpc {
-            fields.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-            fields.insert(GRPC_STATUS, self.grpc_status(status).into());
+            headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+            headers.insert(GRPC_STATUS, self.grpc_status(status).into());
             if let Ok(message) = HeaderValue::from_str(&percent_encoded(&self.text)) {
-                fields.insert(GRPC_MESSAGE, message);
+                headers.insert(GRPC_MESSAGE, message);
             }
-            return (StatusCode::OK, fields, Bytes::new());
+            return (StatusCode::OK, headers, Bytes::new());
         }
         let text = Bytes::from(format!("{}: {}\n", self.reason, self.text));
-        fields.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-        fields.insert(CONTENT_LENGTH, text.len().into());
-        (status, fields, text)
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+        headers.insert(CONTENT_LENGTH, text.len().into());
+        (status, headers, text)
     }
 }
 
@@ -151,8 +151,8 @@ fn percent_encoded(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn refusal(reason: &'static str) -> Refusal {
-        Refusal { reason, text: "100 % gone, \u{e9}".to_owned() }
+    fn refusal(reason: &'static str) -> HttpRefusal {
+        HttpRefusal { reason, text: "100 % gone, \u{e9}".to_owned() }
     }
 
     #[test]
@@ -173,16 +173,16 @@ mod tests {
             ("rate-limited", 429, "8"),
             ("request-timeout", 504, "4"),
         ] {
-            let (got, fields, text) = refusal(reason).answer(Hop::Server, false);
+            let (got, headers, text) = refusal(reason).to_response(RefusingHop::Server, false);
             assert_eq!(
-                (got.as_u16(), &fields[REASON], &fields[HOP]),
+                (got.as_u16(), &headers[REASON], &headers[HOP]),
                 (status, &reason.parse().unwrap(), &"server-sidecar".parse().unwrap())
             );
-            assert_eq!(fields[CONTENT_LENGTH], text.len().to_string());
-            assert_eq!(fields.contains_key(WWW_AUTHENTICATE), status == 401);
-            let (got, fields, _) = refusal(reason).answer(Hop::Client, true);
-            assert_eq!((got.as_u16(), fields[GRPC_STATUS].to_str().unwrap()), (200, grpc), "{reason}");
-            assert_eq!(fields[GRPC_MESSAGE], "100 %25 gone, %C3%A9");
+            assert_eq!(headers[CONTENT_LENGTH], text.len().to_string());
+            assert_eq!(headers.contains_key(WWW_AUTHENTICATE), status == 401);
+            let (got, headers, _) = refusal(reason).to_response(RefusingHop::Client, true);
+            assert_eq!((got.as_u16(), headers[GRPC_STATUS].to_str().unwrap()), (200, grpc), "{reason}");
+            assert_eq!(headers[GRPC_MESSAGE], "100 %25 gone, %C3%A9");
         }
     }
 }

@@ -8,79 +8,82 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 
 /// How many bytes are kept.
-const KEPT: usize = 64 << 10;
+const MAX_BUFFERED_BYTES: usize = 64 << 10;
 /// In how many parts they may have come, each of which takes memory of its own.
-const PARTS: usize = 256;
+const MAX_BUFFERED_FRAMES: usize = 256;
 
 #[derive(Clone, Debug)]
-enum Part {
+enum ReplayFrame {
     Data(Bytes),
     Trailers(HeaderMap),
 }
 
-impl From<Part> for Frame<Bytes> {
-    fn from(part: Part) -> Self {
+impl From<ReplayFrame> for Frame<Bytes> {
+    fn from(part: ReplayFrame) -> Self {
         match part {
-            Part::Data(data) => Self::data(data),
-            Part::Trailers(fields) => Self::trailers(fields),
+            ReplayFrame::Data(data) => Self::data(data),
+            ReplayFrame::Trailers(fields) => Self::trailers(fields),
         }
     }
 }
 
 /// A body that can begin anew, as long as it is short.
 #[derive(Debug)]
-pub struct Replay<B> {
+pub struct ReplayBody<B> {
     body: B,
     /// What was read so far; none if that is too much.
-    kept: Option<Vec<Part>>,
+    buffered: Option<Vec<ReplayFrame>>,
     bytes: usize,
     /// What of it is read next.
     next: usize,
     /// What is known of its length before anything is read.
     hint: SizeHint,
     /// Held by whoever may want it again.
-    wanted: Weak<()>,
+    interest: Weak<()>,
 }
 
-impl<B> Replay<B> {
+impl<B> ReplayBody<B> {
     /// Keeps what is read of `body`, as long as somebody holds `wanted`.
-    pub fn new(body: B, wanted: &Arc<()>) -> Self
+    pub fn new(body: B, interest: &Arc<()>) -> Self
     where
         B: Body,
     {
         let hint = body.size_hint();
-        Self { body, kept: Some(Vec::new()), bytes: 0, next: 0, hint, wanted: Arc::downgrade(wanted) }
+        Self { body, buffered: Some(Vec::new()), bytes: 0, next: 0, hint, interest: Arc::downgrade(interest) }
     }
 
     /// The same body from its beginning; `None` if not all is kept that was read of it.
-    pub fn again(self) -> Option<Self> {
-        self.kept.is_some().then_some(Self { next: 0, ..self })
+    pub fn rewind(self) -> Option<Self> {
+        self.buffered.is_some().then_some(Self { next: 0, ..self })
     }
 
     /// What is to be read again.
-    fn repeated(&self) -> Option<&Part> {
-        self.kept.as_ref()?.get(self.next)
+    fn next_buffered(&self) -> Option<&ReplayFrame> {
+        self.buffered.as_ref()?.get(self.next)
     }
 
-    fn keep(&mut self, frame: &Frame<Bytes>) {
+    fn buffer(&mut self, frame: &Frame<Bytes>) {
         self.bytes += frame.data_ref().map_or(0, Bytes::len);
-        let parts = self.kept.as_ref().map_or(0, Vec::len);
-        if self.bytes > KEPT || parts >= PARTS || self.wanted.strong_count() == 0 {
-            self.kept = None;
+        let parts = self.buffered.as_ref().map_or(0, Vec::len);
+        if self.bytes > MAX_BUFFERED_BYTES
+            || parts >= MAX_BUFFERED_FRAMES
+            || self.interest.strong_count() == 0
+        {
+            self.buffered = None;
         }
         let part = match (frame.data_ref(), frame.trailers_ref()) {
-            (Some(data), _) => Part::Data(data.clone()),
-            (_, Some(fields)) => Part::Trailers(fields.clone()),
+            (Some(data), _) => ReplayFrame::Data(data.clone()),
+            (_, Some(fields)) => ReplayFrame::Trailers(fields.clone()),
             _ => return,
         };
-        if let Some(kept) = &mut self.kept {
-            kept.push(part);
-            self.next = kept.len();
+        if let Some(buffered) = &mut self.buffered {
+            buffered.push(part);
+            self.next = buffered.len();
         }
     }
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Body for Replay<B> {
+impl<B: Body<Data = Bytes> + Unpin> Body for ReplayBody<B> {
     type Data = Bytes;
     type Error = B::Error;
 
@@ -88,19 +91,19 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Replay<B> {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
-        if let Some(part) = self.repeated().cloned() {
+        if let Some(part) = self.next_buffered().cloned() {
             self.next += 1;
             return Poll::Ready(Some(Ok(part.into())));
         }
         let next = ready!(Pin::new(&mut self.body).poll_frame(cx));
         if let Some(Ok(frame)) = &next {
-            self.keep(frame);
+            self.buffer(frame);
         }
         Poll::Ready(next)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.repeated().is_none() && self.body.is_end_stream()
+        self.next_buffered().is_none() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -113,28 +116,30 @@ mod tests {
     use super::*;
     use http_body_util::{BodyExt, Full};
 
-    fn body(length: usize, wanted: &Arc<()>) -> Replay<Full<Bytes>> {
-        Replay::new(Full::new(vec![7; length].into()), wanted)
+    fn body(length: usize, interest: &Arc<()>) -> ReplayBody<Full<Bytes>> {
+        ReplayBody::new(Full::new(vec![7; length].into()), interest)
     }
 
     #[tokio::test]
     async fn a_short_body_can_be_read_again() {
-        let wanted = Arc::default();
-        let mut first = body(KEPT, &wanted);
+        let interest = Arc::default();
+        let mut first = body(MAX_BUFFERED_BYTES, &interest);
         while first.frame().await.is_some() {}
         assert!(first.is_end_stream());
-        let again = first.again().unwrap();
-        assert!(!again.is_end_stream());
-        assert_eq!(again.collect().await.unwrap().to_bytes().len(), KEPT);
+        let rewind = first.rewind().unwrap();
+        assert!(!rewind.is_end_stream());
+        assert_eq!(rewind.collect().await.unwrap().to_bytes().len(), MAX_BUFFERED_BYTES);
     }
 
     #[tokio::test]
     async fn one_that_is_long_or_wanted_no_more_cannot() {
-        let wanted = Arc::default();
+        let interest = Arc::default();
         let unwanted = body(5, &Arc::default());
-        for (length, mut first) in [(KEPT + 1, body(KEPT + 1, &wanted)), (5, unwanted)] {
+        for (length, mut first) in
+            [(MAX_BUFFERED_BYTES + 1, body(MAX_BUFFERED_BYTES + 1, &interest)), (5, unwanted)]
+        {
             assert_eq!(first.frame().await.unwrap().unwrap().into_data().unwrap().len(), length);
-            assert!(first.again().is_none());
+            assert!(first.rewind().is_none());
         }
     }
 }

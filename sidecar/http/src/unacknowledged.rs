@@ -11,8 +11,8 @@ use tokio::net::TcpStream;
 pub(crate) fn bytes(tcp: &TcpStream) -> usize {
     let mut count: libc::c_int = 0;
     // SAFETY: the descriptor is open as long as `tcp` lives, and TIOCOUTQ writes one c_int to the address that it gets, which is that of one.
-    let asked = unsafe { libc::ioctl(tcp.as_raw_fd(), libc::TIOCOUTQ, &raw mut count) };
-    if asked == 0 { usize::try_from(count).unwrap_or_default() } else { 0 }
+    let result = unsafe { libc::ioctl(tcp.as_raw_fd(), libc::TIOCOUTQ, &raw mut count) };
+    if result == 0 { usize::try_from(count).unwrap_or_default() } else { 0 }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! How connections are spread over endpoints, and what happens when some fail.
 
-use causeway_balance::Settings;
-use causeway_runtime::config::{ConfigDuration, Section};
+use causeway_balance::BalancerSettings;
+use causeway_runtime::config::{ConfigDuration, ConfigSection};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -41,45 +41,45 @@ pub struct BalanceConfig {
 
 impl Default for BalanceConfig {
     fn default() -> Self {
-        let usual = Settings::default();
+        let defaults = BalancerSettings::default();
         Self {
             attempts: 3,
             attempt_timeout: ConfigDuration::from_secs(1),
             suspect_after: ConfigDuration(Duration::from_millis(600)),
-            consecutive_failures: usual.consecutive_failures,
-            ejection_time: ConfigDuration(usual.ejection),
-            max_ejection_time: ConfigDuration(usual.longest_ejection),
-            max_ejected: usual.max_ejected,
-            healthy_share: usual.healthy_share,
+            consecutive_failures: defaults.consecutive_failures,
+            ejection_time: ConfigDuration(defaults.ejection),
+            max_ejection_time: ConfigDuration(defaults.longest_ejection),
+            max_ejected: defaults.max_ejected,
+            healthy_share: defaults.healthy_share,
             spill_in_flight: 0,
-            slow_start: ConfigDuration(usual.slow_start),
-            return_time: ConfigDuration(usual.return_time),
+            slow_start: ConfigDuration(defaults.slow_start),
+            return_time: ConfigDuration(defaults.return_time),
         }
     }
 }
 
 impl BalanceConfig {
     /// Reads the table `[balance]`.
-    pub(super) fn read(section: &Section) -> Self {
-        let usual = Self::default();
+    pub(super) fn read(section: &ConfigSection) -> Self {
+        let defaults = Self::default();
         let config = Self {
-            attempts: section.or("attempts", usual.attempts),
-            attempt_timeout: section.or("attempt-timeout", usual.attempt_timeout),
-            suspect_after: section.or("suspect-after", usual.suspect_after),
-            consecutive_failures: section.or("consecutive-failures", usual.consecutive_failures),
-            ejection_time: section.or("ejection-time", usual.ejection_time),
-            max_ejection_time: section.or("max-ejection-time", usual.max_ejection_time),
-            max_ejected: section.or("max-ejected", usual.max_ejected),
-            healthy_share: section.or("healthy-share", usual.healthy_share),
-            spill_in_flight: section.or("spill-in-flight", usual.spill_in_flight),
-            slow_start: section.or("slow-start", usual.slow_start),
-            return_time: section.or("return-time", usual.return_time),
+            attempts: section.or("attempts", defaults.attempts),
+            attempt_timeout: section.or("attempt-timeout", defaults.attempt_timeout),
+            suspect_after: section.or("suspect-after", defaults.suspect_after),
+            consecutive_failures: section.or("consecutive-failures", defaults.consecutive_failures),
+            ejection_time: section.or("ejection-time", defaults.ejection_time),
+            max_ejection_time: section.or("max-ejection-time", defaults.max_ejection_time),
+            max_ejected: section.or("max-ejected", defaults.max_ejected),
+            healthy_share: section.or("healthy-share", defaults.healthy_share),
+            spill_in_flight: section.or("spill-in-flight", defaults.spill_in_flight),
+            slow_start: section.or("slow-start", defaults.slow_start),
+            return_time: section.or("return-time", defaults.return_time),
         };
         config.check(section);
         config
     }
 
-    fn check(&self, section: &Section) {
+    fn check(&self, section: &ConfigSection) {
         for (key, value, (least, most)) in [
             ("attempts", self.attempts, (1, 16)),
             ("consecutive-failures", self.consecutive_failures, (1, 100)),
@@ -109,8 +109,8 @@ impl BalanceConfig {
     }
 
     /// What the choice itself needs of it.
-    pub(crate) fn settings(&self) -> Settings {
-        Settings {
+    pub(crate) fn settings(&self) -> BalancerSettings {
+        BalancerSettings {
             consecutive_failures: self.consecutive_failures,
             ejection: self.ejection_time.get(),
             longest_ejection: self.max_ejection_time.get(),

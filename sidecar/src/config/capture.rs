@@ -1,9 +1,9 @@
 //! How the application's traffic comes to the sidecar, and what its names are answered with.
 
-use crate::captured::Outside;
-use causeway_capture::{Accounts, CaptureMode, DNS_PORT, OUTBOUND_PORT, System};
-use causeway_dns::{DnsConfig, Name, Upstreams};
-use causeway_runtime::config::{ConfigDuration, Section};
+use crate::intercept::OutsidePolicy;
+use causeway_capture::{CaptureMode, DNS_PORT, HostInfo, LocalHost, OUTBOUND_PORT};
+use causeway_dns::{DnsConfig, DnsUpstreams, Name};
+use causeway_runtime::config::{ConfigDuration, ConfigSection};
 use serde::{Serialize, Serializer};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 /// The port of DNS (RFC 1035 section 4.2).
-const DNS: u16 = 53;
+const STANDARD_DNS_PORT: u16 = 53;
 
 /// How the application's traffic comes to the sidecar. What the system needs for it is set up by `causeway sidecar init`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -24,7 +24,7 @@ pub struct CaptureSpec {
     /// Whether datagrams to virtual addresses are captured by rules, too, for which the sidecar needs CAP_NET_RAW.
     pub capture_udp: bool,
     /// What becomes of captured traffic to destinations outside the mesh.
-    pub outside: Outside,
+    pub outside: OutsidePolicy,
     /// Whether names and virtual addresses of IPv4 are used.
     pub ipv4: bool,
     /// Whether those of IPv6 are.
@@ -36,11 +36,11 @@ pub struct CaptureSpec {
     /// The file that names the upstream name servers (resolv.conf(5)).
     pub dns_resolv_conf: PathBuf,
     /// The zone of the mesh's names.
-    pub dns_zone: Zone,
+    pub dns_zone: DnsZoneName,
     /// Whether `clusterset.local` is answered, too (the Kubernetes Multi-Cluster Services API).
     pub dns_clusterset: bool,
     /// The domain of the Kubernetes cluster that the workload runs in: names of Services there are the mesh's where it has them.
-    pub dns_kubernetes: Option<Zone>,
+    pub dns_kubernetes: Option<DnsZoneName>,
     /// How long an answer may be kept.
     pub dns_ttl: ConfigDuration,
     /// How long the answer may be kept that there is no such name.
@@ -55,7 +55,7 @@ pub struct CaptureFlags {
     /// The port that rules lead to.
     pub outbound_port: Option<u16>,
     /// What becomes of traffic to destinations outside the mesh.
-    pub outside: Option<Outside>,
+    pub outside: Option<OutsidePolicy>,
     /// Where questions for names are answered.
     pub dns_listen: Vec<SocketAddr>,
     /// Who is asked about other names.
@@ -64,16 +64,16 @@ pub struct CaptureFlags {
 
 /// The families of virtual addresses that are used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Families {
+pub(crate) struct IpFamilies {
     pub(crate) v4: bool,
     pub(crate) v6: bool,
 }
 
 /// A zone of DNS names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Zone(pub Name);
+pub struct DnsZoneName(pub Name);
 
-impl FromStr for Zone {
+impl FromStr for DnsZoneName {
     type Err = String;
 
     fn from_str(s: &str) -> Result<Self, String> {
@@ -83,7 +83,7 @@ impl FromStr for Zone {
     }
 }
 
-impl Serialize for Zone {
+impl Serialize for DnsZoneName {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(self.0.to_string().trim_end_matches('.'))
     }
@@ -91,8 +91,8 @@ impl Serialize for Zone {
 
 impl CaptureSpec {
     /// What `file` says, over which `flags` win.
-    pub(super) fn read(file: &Section, flags: CaptureFlags) -> Self {
-        let usual = DnsConfig::default();
+    pub(super) fn read(file: &ConfigSection, flags: CaptureFlags) -> Self {
+        let defaults = DnsConfig::default();
         let spec = Self {
             capture: file.merged("capture", flags.capture).unwrap_or(CaptureMode::Listen),
             outbound_port: file.merged("outbound-port", flags.outbound_port).unwrap_or(OUTBOUND_PORT),
@@ -103,24 +103,24 @@ impl CaptureSpec {
             dns_listen: file.merged_list("dns-listen", flags.dns_listen),
             dns_upstream: file.merged_list("dns-upstream", flags.dns_upstream),
             dns_resolv_conf: file.or("dns-resolv-conf", PathBuf::from("/etc/resolv.conf")),
-            dns_zone: file.or("dns-zone", Zone(usual.zone)),
-            dns_clusterset: file.or("dns-clusterset", usual.clusterset),
+            dns_zone: file.or("dns-zone", DnsZoneName(defaults.zone)),
+            dns_clusterset: file.or("dns-clusterset", defaults.clusterset),
             dns_kubernetes: file.merged("dns-kubernetes", None),
-            dns_ttl: file.or("dns-ttl", ConfigDuration(usual.ttl)),
-            dns_negative_ttl: file.or("dns-negative-ttl", ConfigDuration(usual.negative_ttl)),
+            dns_ttl: file.or("dns-ttl", ConfigDuration(defaults.ttl)),
+            dns_negative_ttl: file.or("dns-negative-ttl", ConfigDuration(defaults.negative_ttl)),
         };
         spec.check(file);
         spec
     }
 
-    fn check(&self, file: &Section) {
+    fn check(&self, file: &ConfigSection) {
         if self.outbound_port == 0 {
             file.reject("outbound-port", "write a port, 1 to 65535, the same as for causeway sidecar init");
         }
         if !self.ipv4 && !self.ipv6 {
             file.reject("ipv4", "one of ipv4 and ipv6 must be used");
         }
-        if self.outside == Outside::Refuse && self.capture != CaptureMode::Redirect {
+        if self.outside == OutsidePolicy::Refuse && self.capture != CaptureMode::Redirect {
             file.reject("outside", "only capture = \"redirect\" brings such connections here, to be refused");
         }
         if self.capture == CaptureMode::Listen && !self.dns_listen.is_empty() {
@@ -138,7 +138,7 @@ impl CaptureSpec {
         let port = match self.capture {
             CaptureMode::Listen => return Vec::new(),
             CaptureMode::Redirect => DNS_PORT,
-            CaptureMode::Vip => DNS,
+            CaptureMode::Vip => STANDARD_DNS_PORT,
         };
         if !self.dns_listen.is_empty() {
             return self.dns_listen.clone();
@@ -155,16 +155,16 @@ impl CaptureSpec {
     }
 
     /// The families that are used, and that this host has; `causeway sidecar init` looks the same way.
-    pub(crate) fn families(&self) -> Families {
-        self.families_of(&System)
+    pub(crate) fn families(&self) -> IpFamilies {
+        self.families_of(&LocalHost)
     }
 
-    fn families_of(&self, host: &impl Accounts) -> Families {
-        Families { v4: self.ipv4, v6: self.ipv6 && host.has_ipv6() }
+    fn families_of(&self, host: &impl HostInfo) -> IpFamilies {
+        IpFamilies { v4: self.ipv4, v6: self.ipv6 && host.has_ipv6() }
     }
 
     fn loopback(&self, port: u16) -> Vec<SocketAddr> {
-        let Families { v4, v6 } = self.families();
+        let IpFamilies { v4, v6 } = self.families();
         let ips = [(v4, IpAddr::from(Ipv4Addr::LOCALHOST)), (v6, Ipv6Addr::LOCALHOST.into())];
         ips.into_iter().filter(|(used, _)| *used).map(|(_, ip)| SocketAddr::new(ip, port)).collect()
     }
@@ -172,11 +172,11 @@ impl CaptureSpec {
     /// The settings of the DNS server.
     pub fn dns(&self) -> DnsConfig {
         let upstream = if self.dns_upstream.is_empty() {
-            Upstreams::ResolvConf(self.dns_resolv_conf.clone())
+            DnsUpstreams::ResolvConf(self.dns_resolv_conf.clone())
         } else {
-            Upstreams::List(self.dns_upstream.clone())
+            DnsUpstreams::List(self.dns_upstream.clone())
         };
-        let Families { v4: ipv4, v6: ipv6 } = self.families();
+        let IpFamilies { v4: ipv4, v6: ipv6 } = self.families();
         DnsConfig {
             listen: self.dns_addresses(),
             zone: self.dns_zone.0.clone(),
@@ -203,7 +203,7 @@ mod tests {
         ipv6: bool,
     }
 
-    impl Accounts for Host {
+    impl HostInfo for Host {
         fn uid(&self, _: &str) -> Option<u32> {
             None
         }
@@ -231,10 +231,10 @@ mod tests {
             ("ipv4 = false", true, false, true),
             ("ipv6 = false", true, true, false),
         ] {
-            assert_eq!(spec(text).families_of(&Host { ipv6 }), Families { v4, v6 }, "{text}, {ipv6}");
+            assert_eq!(spec(text).families_of(&Host { ipv6 }), IpFamilies { v4, v6 }, "{text}, {ipv6}");
         }
         // DNS answers, listeners and their sockets all go by it
-        let (here, spec) = (System.has_ipv6(), spec(""));
+        let (here, spec) = (LocalHost.has_ipv6(), spec(""));
         assert_eq!(
             (spec.dns().ipv6, spec.families().v6, spec.dns_addresses().len() == 2),
             (here, here, here)

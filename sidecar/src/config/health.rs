@@ -2,7 +2,7 @@
 
 use super::ServeSpec;
 use causeway_model::{Health, ParseError, Protocol, ServiceName};
-use causeway_runtime::config::{ConfigDuration, Section};
+use causeway_runtime::config::{ConfigDuration, ConfigSection};
 use serde::{Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
@@ -20,7 +20,7 @@ pub struct HealthCheck {
     /// Its port; `None` checks every TCP port that is served.
     pub port: Option<u16>,
     /// What is done.
-    pub kind: CheckKind,
+    pub kind: HealthCheckKind,
     /// What is asked for, by an HTTP check; `/` unless given.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
@@ -47,7 +47,7 @@ pub struct HealthCheck {
 /// The kinds of checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum CheckKind {
+pub enum HealthCheckKind {
     /// A TCP connection that is made.
     Tcp,
     /// A `GET` over HTTP/1.1, whose status is as expected.
@@ -75,14 +75,14 @@ pub struct StatusRange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthSpec(HealthCheck);
 
-const KIND: &str = "write tcp or http";
-const START: &str = "write unhealthy or healthy";
-const RANGE: &str = "write a status such as 204 or a range such as 200-399, from 100 to 599";
-const SPEC: &str = "write SERVICE.NAMESPACE=tcp or SERVICE.NAMESPACE=http:/PATH, for example payments.shop=http:/healthz; a port may follow the name, as in payments.shop:80=tcp";
+const KIND_HINT: &str = "write tcp or http";
+const START_HINT: &str = "write unhealthy or healthy";
+const RANGE_HINT: &str = "write a status such as 204 or a range such as 200-399, from 100 to 599";
+const SPEC_HINT: &str = "write SERVICE.NAMESPACE=tcp or SERVICE.NAMESPACE=http:/PATH, for example payments.shop=http:/healthz; a port may follow the name, as in payments.shop:80=tcp";
 
 impl HealthCheck {
     /// The check of `kind` that is usual.
-    fn usual(service: ServiceName, port: Option<u16>, kind: CheckKind) -> Self {
+    fn with_defaults(service: ServiceName, port: Option<u16>, kind: HealthCheckKind) -> Self {
         Self {
             service,
             port,
@@ -122,7 +122,7 @@ impl StatusRange {
 }
 
 /// Reads the tables `[[health]]`; flags win over all of them.
-pub(super) fn read(file: &Section, flags: Vec<HealthSpec>, serve: &[ServeSpec]) -> Vec<HealthCheck> {
+pub(super) fn read(file: &ConfigSection, flags: Vec<HealthSpec>, serve: &[ServeSpec]) -> Vec<HealthCheck> {
     let written: Vec<HealthCheck> = file.tables("health").iter().filter_map(read_one).collect();
     let checks = if flags.is_empty() { written } else { flags.into_iter().map(|spec| spec.0).collect() };
     if checks.len() > MAX_CHECKS {
@@ -140,7 +140,7 @@ pub(super) fn read(file: &Section, flags: Vec<HealthSpec>, serve: &[ServeSpec]) 
     checks
 }
 
-fn read_one(section: &Section) -> Option<HealthCheck> {
+fn read_one(section: &ConfigSection) -> Option<HealthCheck> {
     let service = section.required("service");
     let port = section.optional("port");
     let kind = section.required("kind");
@@ -152,27 +152,27 @@ fn read_one(section: &Section) -> Option<HealthCheck> {
     let unhealthy = section.optional("unhealthy-threshold");
     let start = section.optional("start");
     // every key was read by now, so that whatever is wrong with the others is told as well
-    let usual = HealthCheck::usual(service?, port, kind?);
+    let defaults = HealthCheck::with_defaults(service?, port, kind?);
     let check = HealthCheck {
-        expect: expect.unwrap_or(usual.expect),
-        interval: interval.unwrap_or(usual.interval),
-        timeout: timeout.unwrap_or(usual.timeout),
-        healthy_threshold: healthy.unwrap_or(usual.healthy_threshold),
-        unhealthy_threshold: unhealthy.unwrap_or(usual.unhealthy_threshold),
-        start: start.unwrap_or(usual.start),
+        expect: expect.unwrap_or(defaults.expect),
+        interval: interval.unwrap_or(defaults.interval),
+        timeout: timeout.unwrap_or(defaults.timeout),
+        healthy_threshold: healthy.unwrap_or(defaults.healthy_threshold),
+        unhealthy_threshold: unhealthy.unwrap_or(defaults.unhealthy_threshold),
+        start: start.unwrap_or(defaults.start),
         path,
         host,
-        ..usual
+        ..defaults
     };
     check_bounds(section, &check);
     Some(check)
 }
 
-fn check_bounds(section: &Section, check: &HealthCheck) {
+fn check_bounds(section: &ConfigSection, check: &HealthCheck) {
     if check.port == Some(0) {
         section.reject("port", "write a port from 1 to 65535");
     }
-    if check.kind == CheckKind::Tcp {
+    if check.kind == HealthCheckKind::Tcp {
         for key in ["path", "host", "expect"] {
             if section.has(key) {
                 section.reject(key, "only a check of kind \"http\" has it");
@@ -189,12 +189,12 @@ fn check_bounds(section: &Section, check: &HealthCheck) {
     {
         section.reject("host", "write a host name");
     }
-    for (key, value, least, most, words) in [
+    for (key, value, least, most, hint) in [
         ("interval", check.interval, 100, 3_600_000, "write a duration from 100ms to 1h"),
         ("timeout", check.timeout, 10, 300_000, "write a duration from 10ms to 5m"),
     ] {
         if !(Duration::from_millis(least)..=Duration::from_millis(most)).contains(&*value) {
-            section.reject(key, words);
+            section.reject(key, hint);
         }
     }
     for (key, value) in
@@ -214,7 +214,7 @@ impl FromStr for HealthSpec {
     type Err = ParseError;
 
     fn from_str(s: &str) -> Result<Self, ParseError> {
-        let error = || ParseError::new("health", s, SPEC);
+        let error = || ParseError::new("health", s, SPEC_HINT);
         let (name, what) = s.split_once('=').ok_or_else(error)?;
         let (service, port) = match name.split_once(':') {
             Some((service, port)) => {
@@ -224,23 +224,23 @@ impl FromStr for HealthSpec {
         };
         let service = service.parse().map_err(|_| error())?;
         let (kind, path) = match what.split_once(':') {
-            None if what == "tcp" => (CheckKind::Tcp, None),
-            None if what == "http" => (CheckKind::Http, None),
-            Some(("http", path)) if is_path(path) => (CheckKind::Http, Some(path.to_owned())),
+            None if what == "tcp" => (HealthCheckKind::Tcp, None),
+            None if what == "http" => (HealthCheckKind::Http, None),
+            Some(("http", path)) if is_path(path) => (HealthCheckKind::Http, Some(path.to_owned())),
             _ => return Err(error()),
         };
-        Ok(Self(HealthCheck { path, ..HealthCheck::usual(service, port, kind) }))
+        Ok(Self(HealthCheck { path, ..HealthCheck::with_defaults(service, port, kind) }))
     }
 }
 
-impl FromStr for CheckKind {
+impl FromStr for HealthCheckKind {
     type Err = ParseError;
 
     fn from_str(s: &str) -> Result<Self, ParseError> {
         match s {
             "tcp" => Ok(Self::Tcp),
             "http" => Ok(Self::Http),
-            _ => Err(ParseError::new("kind", s, KIND)),
+            _ => Err(ParseError::new("kind", s, KIND_HINT)),
         }
     }
 }
@@ -252,7 +252,7 @@ impl FromStr for StartHealth {
         match s {
             "unhealthy" => Ok(Self::Unhealthy),
             "healthy" => Ok(Self::Healthy),
-            _ => Err(ParseError::new("start", s, START)),
+            _ => Err(ParseError::new("start", s, START_HINT)),
         }
     }
 }
@@ -261,7 +261,7 @@ impl FromStr for StatusRange {
     type Err = ParseError;
 
     fn from_str(s: &str) -> Result<Self, ParseError> {
-        let error = || ParseError::new("expect", s, RANGE);
+        let error = || ParseError::new("expect", s, RANGE_HINT);
         let (first, last) = s.split_once('-').unwrap_or((s, s));
         let number =
             |text: &str| text.parse().ok().filter(|code| (100..=599).contains(code)).ok_or_else(error);
@@ -294,12 +294,12 @@ mod tests {
     fn a_flag_is_the_usual_check() {
         let check = |text: &str| text.parse::<HealthSpec>().unwrap().0;
         let tcp = check("pay.shop=tcp");
-        assert_eq!((tcp.kind, tcp.port, tcp.path.as_deref()), (CheckKind::Tcp, None, None));
+        assert_eq!((tcp.kind, tcp.port, tcp.path.as_deref()), (HealthCheckKind::Tcp, None, None));
         assert_eq!((*tcp.interval, tcp.unhealthy_threshold), (Duration::from_secs(5), 3));
         let http = check("pay.shop:80=http:/healthz?deep=1");
         assert_eq!(
             (http.kind, http.port, http.path.as_deref()),
-            (CheckKind::Http, Some(80), Some("/healthz?deep=1"))
+            (HealthCheckKind::Http, Some(80), Some("/healthz?deep=1"))
         );
         assert_eq!(check("pay.shop=http").path, None);
         for wrong in

@@ -1,8 +1,8 @@
 //! How a sidecar without a token proves who its workload is.
 
-use causeway_client::{Cloud, EvidenceSource};
+use causeway_control::{CloudProvider, EvidenceSource};
 use causeway_model::{ParseError, PlatformIssuer};
-use causeway_wire::ctl::Attest;
+use causeway_wire::control::Attest;
 use serde::{Serialize, Serializer};
 use std::fmt;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ pub enum JoinWith {
     /// Kubernetes, by the service-account token in this file.
     Kubernetes(PathBuf),
     /// A cloud, by the identity of the instance.
-    Instance(Cloud),
+    Instance(CloudProvider),
 }
 
 impl JoinWith {
@@ -36,18 +36,20 @@ impl FromStr for JoinWith {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "write kubernetes, or kubernetes:PATH with the file of the service-account token; or oci, aws, gcp, azure, \
+        const HINT: &str = "write kubernetes, or kubernetes:PATH with the file of the service-account token; or oci, aws, gcp, azure, \
                             gcp:AUDIENCE or azure:AUDIENCE with whom the token is for, as the attestor has it";
         let (method, more) = text.split_once(':').map_or((text, None), |(method, more)| (method, Some(more)));
-        let audience = |usual: &str| more.unwrap_or(usual).to_owned();
+        let audience = |default: &str| more.unwrap_or(default).to_owned();
         match (method, more) {
-            (_, Some("")) => Err(ParseError::new("platform", text, RULE)),
+            (_, Some("")) => Err(ParseError::new("platform", text, HINT)),
             (Attest::KUBERNETES, path) => Ok(Self::Kubernetes(path.unwrap_or(Self::KUBERNETES_PATH).into())),
-            (Attest::OCI, None) => Ok(Self::Instance(Cloud::Oci)),
-            (Attest::AWS, None) => Ok(Self::Instance(Cloud::Aws)),
-            (Attest::GCP, _) => Ok(Self::Instance(Cloud::Gcp(audience(PlatformIssuer::AUDIENCE)))),
-            (Attest::AZURE, _) => Ok(Self::Instance(Cloud::Azure(audience(PlatformIssuer::AZURE_AUDIENCE)))),
-            _ => Err(ParseError::new("platform", text, RULE)),
+            (Attest::OCI, None) => Ok(Self::Instance(CloudProvider::Oci)),
+            (Attest::AWS, None) => Ok(Self::Instance(CloudProvider::Aws)),
+            (Attest::GCP, _) => Ok(Self::Instance(CloudProvider::Gcp(audience(PlatformIssuer::AUDIENCE)))),
+            (Attest::AZURE, _) => {
+                Ok(Self::Instance(CloudProvider::Azure(audience(PlatformIssuer::AZURE_AUDIENCE))))
+            }
+            _ => Err(ParseError::new("platform", text, HINT)),
         }
     }
 }

@@ -1,13 +1,13 @@
 //! The bounds of a sidecar.
 
-use causeway_runtime::config::{ConfigDuration, Section};
+use causeway_runtime::config::{ConfigDuration, ConfigSection};
 use serde::Serialize;
 use std::time::Duration;
 
 /// What a sidecar takes on at most, and how long it waits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Limits {
+pub struct SidecarLimits {
     /// TCP connections that it carries at once, in each direction; 1 to 1,000,000. Also the most peers that may be
     /// connected to it.
     pub max_connections: u32,
@@ -38,7 +38,7 @@ pub struct Limits {
     pub endpoints_per_service: u32,
 }
 
-impl Default for Limits {
+impl Default for SidecarLimits {
     fn default() -> Self {
         Self {
             max_connections: 10_000,
@@ -55,22 +55,23 @@ impl Default for Limits {
     }
 }
 
-impl Limits {
+impl SidecarLimits {
     /// Reads the table `[limits]`.
-    pub(super) fn read(section: &Section) -> Self {
-        let usual = Self::default();
-        let max_connections = section.or("max-connections", usual.max_connections);
+    pub(super) fn read(section: &ConfigSection) -> Self {
+        let defaults = Self::default();
+        let max_connections = section.or("max-connections", defaults.max_connections);
         let limits = Self {
             max_connections,
             max_peers_per_identity: section.or("max-peers-per-identity", max_connections.div_ceil(2).max(1)),
-            max_streams_per_peer: section.or("max-streams-per-peer", usual.max_streams_per_peer),
-            connect_timeout: section.or("connect-timeout", usual.connect_timeout),
-            upstream_connect_timeout: section.or("upstream-connect-timeout", usual.upstream_connect_timeout),
-            idle_timeout: section.or("idle-timeout", usual.idle_timeout),
-            max_flows: section.or("max-flows", usual.max_flows),
-            udp_idle_timeout: section.or("udp-idle-timeout", usual.udp_idle_timeout),
-            reserved_descriptors: section.or("reserved-descriptors", usual.reserved_descriptors),
-            endpoints_per_service: section.or("endpoints-per-service", usual.endpoints_per_service),
+            max_streams_per_peer: section.or("max-streams-per-peer", defaults.max_streams_per_peer),
+            connect_timeout: section.or("connect-timeout", defaults.connect_timeout),
+            upstream_connect_timeout: section
+                .or("upstream-connect-timeout", defaults.upstream_connect_timeout),
+            idle_timeout: section.or("idle-timeout", defaults.idle_timeout),
+            max_flows: section.or("max-flows", defaults.max_flows),
+            udp_idle_timeout: section.or("udp-idle-timeout", defaults.udp_idle_timeout),
+            reserved_descriptors: section.or("reserved-descriptors", defaults.reserved_descriptors),
+            endpoints_per_service: section.or("endpoints-per-service", defaults.endpoints_per_service),
         };
         for (key, value, most) in [
             ("max-connections", limits.max_connections, 1_000_000),

@@ -2,15 +2,17 @@
 
 use super::capture::{CaptureFlags, CaptureSpec};
 use super::health::{self, HealthSpec};
-use super::{BalanceConfig, DELIVERY_V4, JoinWith, Limits, ListenSpec, ServeSpec, SidecarConfig};
-use causeway_client::METADATA_SERVICE;
+use super::{
+    BalanceConfig, DEFAULT_DELIVERY_SOURCE_V4, JoinWith, ListenSpec, ServeSpec, SidecarConfig, SidecarLimits,
+};
+use causeway_control::METADATA_SERVICE;
 use causeway_model::{Locality, PortSet};
 use causeway_runtime::all_addresses;
-use causeway_runtime::config::{ConfigDuration, ConfigErrors, Reader, Secret, Section};
+use causeway_runtime::config::{ConfigDuration, ConfigErrors, ConfigReader, ConfigSection, Secret};
 use causeway_runtime::logs::LogFormat;
 use causeway_transport::TransportSettings;
-use causeway_wire::ctl::{MAX_INSTANCE, MAX_SERVED, MAX_SUBSCRIPTIONS};
-use causeway_wire::token::{ClusterPin, JoinToken};
+use causeway_wire::control::{MAX_INSTANCE, MAX_SERVED, MAX_SUBSCRIPTIONS};
+use causeway_wire::join_token::{ClusterPin, JoinToken};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -67,7 +69,7 @@ pub struct SidecarOptions {
 }
 
 pub(super) fn load(file: Option<&Path>, flags: SidecarOptions) -> Result<SidecarConfig, ConfigErrors> {
-    read(Reader::open(file)?, flags)
+    read(ConfigReader::open(file)?, flags)
 }
 
 pub(super) fn from_toml(
@@ -75,27 +77,27 @@ pub(super) fn from_toml(
     text: &str,
     flags: SidecarOptions,
 ) -> Result<SidecarConfig, ConfigErrors> {
-    read(Reader::parse(path, text)?, flags)
+    read(ConfigReader::parse(path, text)?, flags)
 }
 
 /// Every key that a file may have, but for those of [`HealthCheck`](super::HealthCheck); the key of a table is `TABLE.KEY`.
 pub(super) fn keys() -> Vec<String> {
     // the keys of a table are known only if it is written
-    let file = Reader::parse("", "[balance]\n[limits]\n[transport]");
+    let file = ConfigReader::parse("", "[balance]\n[limits]\n[transport]");
     file.map(|file| {
-        let _ = take(&file, SidecarOptions::default());
-        file.known()
+        let _ = merge(&file, SidecarOptions::default());
+        file.known_keys()
     })
     .unwrap_or_default()
 }
 
-fn read(file: Reader, flags: SidecarOptions) -> Result<SidecarConfig, ConfigErrors> {
+fn read(file: ConfigReader, flags: SidecarOptions) -> Result<SidecarConfig, ConfigErrors> {
     flags.settings.iter().for_each(|(key, value)| file.set(key, value));
-    let config = take(&file, flags);
+    let config = merge(&file, flags);
     file.build(Some(config))
 }
 
-fn take(file: &Reader, flags: SidecarOptions) -> SidecarConfig {
+fn merge(file: &ConfigReader, flags: SidecarOptions) -> SidecarConfig {
     let written = file.secret("token");
     let serve = file.merged_list("serve", flags.serve);
     let config = SidecarConfig {
@@ -116,12 +118,14 @@ fn take(file: &Reader, flags: SidecarOptions) -> SidecarConfig {
         zone: file.merged("zone", flags.zone),
         weight: file.merged("weight", flags.weight).unwrap_or(100),
         drain: file.merged("drain", flags.drain).unwrap_or(ConfigDuration::from_secs(15)),
-        delivery_source: file.merged("delivery-source", flags.delivery_source).unwrap_or(DELIVERY_V4.into()),
+        delivery_source: file
+            .merged("delivery-source", flags.delivery_source)
+            .unwrap_or(DEFAULT_DELIVERY_SOURCE_V4.into()),
         handover: file.merged("handover", flags.handover).unwrap_or(true),
         passive_health: file.or("passive-health", true),
         issuer_ca_file: file.optional("issuer-ca-file"),
         balance: BalanceConfig::read(&file.table("balance")),
-        limits: Limits::read(&file.table("limits")),
+        limits: SidecarLimits::read(&file.table("limits")),
         transport: transport(&file.table("transport")),
         log: file.merged("log", flags.log),
         log_format: file.merged("log-format", flags.log_format).unwrap_or_default(),
@@ -129,26 +133,27 @@ fn take(file: &Reader, flags: SidecarOptions) -> SidecarConfig {
     check_token(file, &config);
     check_serve(file, &config.serve);
     check_listen(file, &config);
-    check_place(file, &config);
+    check_locality(file, &config);
     check_values(file, &config);
     config
 }
 
-fn transport(section: &Section) -> TransportSettings {
-    let usual = TransportSettings::default();
-    let duration = |key, usual: Duration| section.or(key, ConfigDuration(usual)).get();
+fn transport(section: &ConfigSection) -> TransportSettings {
+    let defaults = TransportSettings::default();
+    let duration = |key, defaults: Duration| section.or(key, ConfigDuration(defaults)).get();
     let settings = TransportSettings {
-        datagram_size: section.or("datagram-size", usual.datagram_size),
-        stream_receive_window: section.or("stream-receive-window", usual.stream_receive_window),
-        connection_receive_window: section.or("connection-receive-window", usual.connection_receive_window),
-        stalled_receive_window: section.or("stalled-receive-window", usual.stalled_receive_window),
-        send_window: section.or("send-window", usual.send_window),
-        idle_timeout: duration("idle-timeout", usual.idle_timeout),
-        keep_alive: duration("keep-alive", usual.keep_alive),
-        initial_rtt: duration("initial-rtt", usual.initial_rtt),
-        max_streams: section.or("max-streams", usual.max_streams),
-        datagram_receive_buffer: section.or("datagram-receive-buffer", usual.datagram_receive_buffer),
-        datagram_send_buffer: section.or("datagram-send-buffer", usual.datagram_send_buffer),
+        datagram_size: section.or("datagram-size", defaults.datagram_size),
+        stream_receive_window: section.or("stream-receive-window", defaults.stream_receive_window),
+        connection_receive_window: section
+            .or("connection-receive-window", defaults.connection_receive_window),
+        stalled_receive_window: section.or("stalled-receive-window", defaults.stalled_receive_window),
+        send_window: section.or("send-window", defaults.send_window),
+        idle_timeout: duration("idle-timeout", defaults.idle_timeout),
+        keep_alive: duration("keep-alive", defaults.keep_alive),
+        initial_rtt: duration("initial-rtt", defaults.initial_rtt),
+        max_streams: section.or("max-streams", defaults.max_streams),
+        datagram_receive_buffer: section.or("datagram-receive-buffer", defaults.datagram_receive_buffer),
+        datagram_send_buffer: section.or("datagram-send-buffer", defaults.datagram_send_buffer),
     };
     for mistake in settings.check() {
         let (key, problem) = mistake.split_once(": ").unwrap_or(("", &mistake));
@@ -157,7 +162,7 @@ fn transport(section: &Section) -> TransportSettings {
     settings
 }
 
-fn check_token(file: &Section, config: &SidecarConfig) {
+fn check_token(file: &ConfigSection, config: &SidecarConfig) {
     if config.token.is_some() && config.token_file.is_some() {
         file.reject("token-file", "give either token or token-file, not both");
     }
@@ -182,7 +187,7 @@ fn check_token(file: &Section, config: &SidecarConfig) {
     }
 }
 
-fn check_platform(file: &Section, config: &SidecarConfig) {
+fn check_platform(file: &ConfigSection, config: &SidecarConfig) {
     if config.join_with.is_none() {
         return;
     }
@@ -195,7 +200,7 @@ fn check_platform(file: &Section, config: &SidecarConfig) {
     }
 }
 
-fn check_serve(file: &Section, serve: &[ServeSpec]) {
+fn check_serve(file: &ConfigSection, serve: &[ServeSpec]) {
     let mut ports: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let mut seen = BTreeSet::new();
     for spec in serve {
@@ -213,7 +218,7 @@ fn check_serve(file: &Section, serve: &[ServeSpec]) {
     }
 }
 
-fn check_listen(file: &Section, config: &SidecarConfig) {
+fn check_listen(file: &ConfigSection, config: &SidecarConfig) {
     let mut seen = BTreeSet::new();
     for spec in config.listen.iter().filter(|spec| spec.addr.port() != 0) {
         if !seen.insert((spec.addr, spec.udp)) {
@@ -229,7 +234,7 @@ fn check_listen(file: &Section, config: &SidecarConfig) {
     }
 }
 
-fn check_place(file: &Section, config: &SidecarConfig) {
+fn check_locality(file: &ConfigSection, config: &SidecarConfig) {
     match (&config.region, &config.zone) {
         (Some(_), None) => file.reject("zone", "required with region"),
         (None, Some(_)) => file.reject("region", "required with zone"),
@@ -242,7 +247,7 @@ fn check_place(file: &Section, config: &SidecarConfig) {
     }
 }
 
-fn check_values(file: &Section, config: &SidecarConfig) {
+fn check_values(file: &ConfigSection, config: &SidecarConfig) {
     if config.instance.as_ref().is_some_and(|name| name.is_empty() || name.len() > MAX_INSTANCE) {
         file.reject(
             "instance",

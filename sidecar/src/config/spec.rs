@@ -31,14 +31,14 @@ pub struct ListenSpec {
     pub udp: bool,
 }
 
-const SERVE: &str = "write SERVICE.NAMESPACE:PORT=IP:PORT, for example payments.shop:80/http=127.0.0.1:8080; the protocol is tcp if not given";
-const LISTEN: &str = "write IP:PORT=SERVICE.NAMESPACE:PORT, for example 127.0.0.1:8080=payments.shop:80, or 127.0.0.1:5353=dns.net:53/udp for UDP";
+const SERVE_HINT: &str = "write SERVICE.NAMESPACE:PORT=IP:PORT, for example payments.shop:80/http=127.0.0.1:8080; the protocol is tcp if not given";
+const LISTEN_HINT: &str = "write IP:PORT=SERVICE.NAMESPACE:PORT, for example 127.0.0.1:8080=payments.shop:80, or 127.0.0.1:5353=dns.net:53/udp for UDP";
 
 impl FromStr for ServeSpec {
     type Err = ParseError;
 
     fn from_str(s: &str) -> Result<Self, ParseError> {
-        let error = || ParseError::new("serve", s, SERVE);
+        let error = || ParseError::new("serve", s, SERVE_HINT);
         let (name, upstream) = s.split_once('=').ok_or_else(error)?;
         let (service, port) = name.rsplit_once(':').ok_or_else(error)?;
         let upstream: SocketAddr = upstream.parse().map_err(|_| error())?;
@@ -57,7 +57,7 @@ impl FromStr for ListenSpec {
     type Err = ParseError;
 
     fn from_str(s: &str) -> Result<Self, ParseError> {
-        let error = || ParseError::new("listen", s, LISTEN);
+        let error = || ParseError::new("listen", s, LISTEN_HINT);
         let (addr, name) = s.split_once('=').ok_or_else(error)?;
         let (service, port) = name.rsplit_once(':').ok_or_else(error)?;
         let (port, udp) = match port.split_once('/') {

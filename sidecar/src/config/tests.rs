@@ -200,18 +200,19 @@ fn flags_win_and_stand_alone() {
     let check = &both.health[0];
     assert_eq!((check.path.as_deref(), both.handover, both.passive_health), (Some("/up"), true, true));
     let error = SidecarConfig::load(None, SidecarOptions::default()).unwrap_err();
-    assert_eq!(error.mistakes.len(), 1);
+    assert_eq!(error.errors.len(), 1);
 }
 
 #[test]
 fn a_delivery_never_comes_from_localhost_over_ipv4() {
     let config = load(STATE).unwrap();
-    let from = |upstream: &str| config.delivery_to(upstream.parse().unwrap()).map(|ip| ip.to_string());
+    let from =
+        |upstream: &str| config.delivery_source_for(upstream.parse().unwrap()).map(|ip| ip.to_string());
     assert_eq!(from("127.0.0.1:80").as_deref(), Some("127.0.0.6"));
     assert_eq!(from("[::1]:80").as_deref(), Some("::1"));
     assert_eq!(from("192.0.2.1:80"), None);
     let config = load(&format!("{STATE}delivery-source = \"192.0.2.7\"")).unwrap();
-    assert_eq!(config.delivery_to("192.0.2.1:80".parse().unwrap()).unwrap().to_string(), "192.0.2.7");
+    assert_eq!(config.delivery_source_for("192.0.2.1:80".parse().unwrap()).unwrap().to_string(), "192.0.2.7");
 }
 
 #[test]

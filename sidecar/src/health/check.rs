@@ -1,9 +1,9 @@
 //! One check: a connection to the application, and over it perhaps a request.
 
-use super::verdict::Sign;
+use super::state::HealthCheckResult;
 use crate::config::StatusRange;
-use crate::host_ports::listens;
-use crate::inbound::Delivery;
+use crate::host_ports::is_listening;
+use crate::inbound::AppConnector;
 use bytes::Bytes;
 use causeway_model::ServiceName;
 use http_body_util::Empty;
@@ -19,15 +19,15 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// How the application's log sees a check.
-const AGENT: &str = concat!("causeway-health/", env!("CARGO_PKG_VERSION"));
+const CHECK_USER_AGENT: &str = concat!("causeway-health/", env!("CARGO_PKG_VERSION"));
 /// The most that is read of an answer before its headers are complete, in bytes.
 const MAX_HEAD: usize = 64 << 10;
 
 /// What a check does.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum How {
+pub(super) enum HealthCheckMethod {
     /// It looks whether somebody listens, and connects where that cannot be seen.
-    Look,
+    SocketTable,
     /// It connects.
     Tcp,
     /// It asks.
@@ -43,84 +43,91 @@ pub(super) enum How {
 
 /// What came of a check.
 #[derive(Debug)]
-pub(super) enum Outcome {
+pub(super) enum HealthCheckOutcome {
     Passed,
     /// It could not be connected to.
     NotConnected(io::Error),
     /// It answered with this status.
     Status(u16, StatusRange),
     /// It did not answer, or not in HTTP.
-    NoAnswer(hyper::Error),
+    NoResponse(hyper::Error),
     /// It took too long.
-    Late(Duration),
+    TimedOut(Duration),
     /// What was to be asked cannot be.
-    NotAsked(hyper::http::Error),
+    InvalidRequest(hyper::http::Error),
 }
 
-impl Outcome {
+impl HealthCheckOutcome {
     /// What it shows.
-    pub(super) fn sign(&self) -> Sign {
+    pub(super) fn result(&self) -> HealthCheckResult {
         match self {
-            Self::Passed => Sign::Passed,
-            Self::NotConnected(error) if error.kind() == ErrorKind::ConnectionRefused => Sign::Refused,
-            _ => Sign::Failed,
+            Self::Passed => HealthCheckResult::Passed,
+            Self::NotConnected(error) if error.kind() == ErrorKind::ConnectionRefused => {
+                HealthCheckResult::Refused
+            }
+            _ => HealthCheckResult::Failed,
         }
     }
 }
 
-impl fmt::Display for Outcome {
+impl fmt::Display for HealthCheckOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Passed => f.write_str("the check passed"),
             Self::NotConnected(error) => write!(f, "it cannot be connected to: {error}"),
             Self::Status(status, expect) => write!(f, "it answered with status {status}, not {expect}"),
-            Self::NoAnswer(error) => write!(f, "it did not answer over HTTP/1.1: {error}"),
-            Self::Late(limit) => write!(f, "the check was not done within {limit:?}"),
-            Self::NotAsked(error) => write!(f, "the check cannot be made: {error}"),
+            Self::NoResponse(error) => write!(f, "it did not answer over HTTP/1.1: {error}"),
+            Self::TimedOut(limit) => write!(f, "the check was not done within {limit:?}"),
+            Self::InvalidRequest(error) => write!(f, "the check cannot be made: {error}"),
         }
     }
 }
 
 /// Checks `port` of `service` once, within `limit`.
 pub(super) async fn check(
-    delivery: &Delivery,
+    delivery: &AppConnector,
     (service, port): (&ServiceName, u16),
-    how: &How,
+    method: &HealthCheckMethod,
     limit: Duration,
-) -> Outcome {
-    if *how == How::Look && delivery.addrs(service, port).into_iter().any(|addr| listens(addr, false)) {
-        return Outcome::Passed;
+) -> HealthCheckOutcome {
+    if *method == HealthCheckMethod::SocketTable
+        && delivery.addrs(service, port).into_iter().any(|addr| is_listening(addr, false))
+    {
+        return HealthCheckOutcome::Passed;
     }
     let check = async {
         let tcp = match delivery.probe(service, port).await {
             Ok(tcp) => tcp,
-            Err(error) => return Outcome::NotConnected(error),
+            Err(error) => return HealthCheckOutcome::NotConnected(error),
         };
-        match how {
-            How::Look | How::Tcp => Outcome::Passed,
-            How::Http { path, host, expect } => match ask(tcp, path, host).await {
-                Ok(status) if expect.contains(status.as_u16()) => Outcome::Passed,
-                Ok(status) => Outcome::Status(status.as_u16(), *expect),
+        match method {
+            HealthCheckMethod::SocketTable | HealthCheckMethod::Tcp => HealthCheckOutcome::Passed,
+            HealthCheckMethod::Http { path, host, expect } => match http_status(tcp, path, host).await {
+                Ok(status) if expect.contains(status.as_u16()) => HealthCheckOutcome::Passed,
+                Ok(status) => HealthCheckOutcome::Status(status.as_u16(), *expect),
                 Err(outcome) => outcome,
             },
         }
     };
-    timeout(limit, check).await.unwrap_or(Outcome::Late(limit))
+    timeout(limit, check).await.unwrap_or(HealthCheckOutcome::TimedOut(limit))
 }
 
 /// The status with which the application answers; its body is not read.
-async fn ask(tcp: TcpStream, path: &str, host: &str) -> Result<StatusCode, Outcome> {
-    let request = Request::get(path).header(HOST, host).header(USER_AGENT, AGENT).header(CONNECTION, "close");
-    let request = request.body(Empty::<Bytes>::new()).map_err(Outcome::NotAsked)?;
+async fn http_status(tcp: TcpStream, path: &str, host: &str) -> Result<StatusCode, HealthCheckOutcome> {
+    let request = Request::get(path)
+        .header(HOST, host)
+        .header(USER_AGENT, CHECK_USER_AGENT)
+        .header(CONNECTION, "close");
+    let request = request.body(Empty::<Bytes>::new()).map_err(HealthCheckOutcome::InvalidRequest)?;
     let mut http = http1::Builder::new();
     let made = http.max_buf_size(MAX_HEAD).handshake(TokioIo::new(tcp)).await;
-    let (mut sender, connection) = made.map_err(Outcome::NoAnswer)?;
-    let mut answer = pin!(sender.send_request(request));
-    let answer = tokio::select! {
+    let (mut sender, connection) = made.map_err(HealthCheckOutcome::NoResponse)?;
+    let mut response = pin!(sender.send_request(request));
+    let response = tokio::select! {
         biased;
-        answer = &mut answer => answer,
+        response = &mut response => response,
         // a short answer may be complete with the end of the connection
-        _ = connection => answer.await,
+        _ = connection => response.await,
     };
-    answer.map(|answer| answer.status()).map_err(Outcome::NoAnswer)
+    response.map(|response| response.status()).map_err(HealthCheckOutcome::NoResponse)
 }

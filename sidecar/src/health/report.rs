@@ -1,7 +1,7 @@
 //! What the checks of a service's ports say of the service.
 
 use super::metrics::HealthMetrics;
-use super::verdict::Sign;
+use super::state::HealthCheckResult;
 use causeway_model::{Health, ServiceName};
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,68 +9,72 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Who is told of a change of health.
-pub(crate) type Tell = Arc<dyn Fn(&ServiceName, Health) + Send + Sync>;
+pub(crate) type HealthCallback = Arc<dyn Fn(&ServiceName, Health) + Send + Sync>;
 
 /// A port that is checked.
 #[derive(Debug)]
-pub(super) struct Port {
+pub(super) struct PortHealth {
     pub(super) service: ServiceName,
     pub(super) healthy: bool,
     /// Somebody asked for the check: the service is not healthy without this port.
     pub(super) required: bool,
     /// Has it checked now.
-    pub(super) look: Arc<Notify>,
+    pub(super) check_now: Arc<Notify>,
 }
 
 /// The health of every port that is checked.
-pub(super) struct Report {
-    ports: Mutex<Vec<Port>>,
-    tell: Tell,
+pub(super) struct HealthReporter {
+    ports: Mutex<Vec<PortHealth>>,
+    on_change: HealthCallback,
     metrics: HealthMetrics,
 }
 
-impl Report {
+impl HealthReporter {
     /// The ports as they are before the first check; nobody is told of that.
-    pub(super) fn new(ports: impl Iterator<Item = Port>, tell: Tell, metrics: HealthMetrics) -> Self {
-        let ports: Vec<Port> = ports.collect();
-        for Port { service, .. } in &ports {
-            metrics.is(service, health(&ports, service));
+    pub(super) fn new(
+        ports: impl Iterator<Item = PortHealth>,
+        on_change: HealthCallback,
+        metrics: HealthMetrics,
+    ) -> Self {
+        let ports: Vec<PortHealth> = ports.collect();
+        for PortHealth { service, .. } in &ports {
+            metrics.set_state(service, service_health(&ports, service));
         }
-        Self { ports: Mutex::new(ports), tell, metrics }
+        Self { ports: Mutex::new(ports), on_change, metrics }
     }
 
     /// Sets the health of the port at `at`, and tells if that changes its service. Where nobody listens on a port that nobody asked to
     /// check, the others of the service are looked at: it may be that port, or the application.
-    pub(super) fn set(&self, at: usize, healthy: bool) {
+    pub(super) fn set(&self, index: usize, healthy: bool) {
         // held while it is told, so that two changes are told in their order
         let mut ports = self.ports.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some((service, required)) = ports.get(at).map(|port| (port.service.clone(), port.required))
+        let Some((service, required)) = ports.get(index).map(|port| (port.service.clone(), port.required))
         else {
             return;
         };
-        let before = health(&ports, &service);
-        if let Some(port) = ports.get_mut(at) {
+        let before = service_health(&ports, &service);
+        if let Some(port) = ports.get_mut(index) {
             port.healthy = healthy;
         }
-        let now = health(&ports, &service);
+        let now = service_health(&ports, &service);
         if !healthy && !required {
             let others =
                 ports.iter().filter(|port| port.service == service && port.healthy && !port.required);
-            others.for_each(|port| port.look.notify_one());
+            others.for_each(|port| port.check_now.notify_one());
         }
         if now != before {
-            self.metrics.turned(&service, now);
-            (self.tell)(&service, now);
+            self.metrics.transitions(&service, now);
+            (self.on_change)(&service, now);
         }
     }
 
     /// Counts a check.
-    pub(super) fn checked(&self, service: &ServiceName, sign: Sign, took: Duration) {
-        self.metrics.checked(service, sign.as_str(), took);
+    pub(super) fn record_check(&self, service: &ServiceName, result: HealthCheckResult, took: Duration) {
+        self.metrics.record_check(service, result.as_str(), took);
     }
 }
 
-impl fmt::Debug for Report {
+impl fmt::Debug for HealthReporter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Report").field("ports", &self.ports).finish_non_exhaustive()
     }
@@ -78,7 +82,7 @@ impl fmt::Debug for Report {
 
 /// A service needs every port that somebody asked to check, and one that takes connections: callers leave a single port alone by
 /// themselves, while the service goes on at its others.
-pub(super) fn health(ports: &[Port], service: &ServiceName) -> Health {
+pub(super) fn service_health(ports: &[PortHealth], service: &ServiceName) -> Health {
     let mut of_service = ports.iter().filter(|port| port.service == *service);
     let complete = of_service.clone().all(|port| port.healthy || !port.required);
     if complete && of_service.any(|port| port.healthy) { Health::Healthy } else { Health::Unhealthy }
@@ -92,17 +96,18 @@ mod tests {
     fn changes(ports: &[(&str, bool)]) -> impl Fn(&[(usize, bool)]) -> Vec<(String, Health)> {
         let told: Arc<Mutex<Vec<(String, Health)>>> = Arc::default();
         let note = Arc::clone(&told);
-        let tell: Tell =
-            Arc::new(move |service, health| note.lock().unwrap().push((service.to_string(), health)));
-        let port = |(name, required): &(&str, bool)| Port {
+        let on_change: HealthCallback = Arc::new(move |service, service_health| {
+            note.lock().unwrap().push((service.to_string(), service_health))
+        });
+        let port = |(name, required): &(&str, bool)| PortHealth {
             service: name.parse().unwrap(),
             healthy: true,
             required: *required,
-            look: Arc::default(),
+            check_now: Arc::default(),
         };
-        let report = Report::new(ports.iter().map(port), tell, HealthMetrics::default());
+        let report = HealthReporter::new(ports.iter().map(port), on_change, HealthMetrics::default());
         move |sets| {
-            sets.iter().for_each(|&(at, healthy)| report.set(at, healthy));
+            sets.iter().for_each(|&(index, healthy)| report.set(index, healthy));
             std::mem::take(&mut *told.lock().unwrap())
         }
     }

@@ -18,7 +18,7 @@ struct Running {
     told: watch::Receiver<Option<Health>>,
     readiness: Readiness,
     text: Metrics,
-    delivery: Delivery,
+    delivery: AppConnector,
     tasks: Tasks,
 }
 
@@ -34,11 +34,11 @@ fn run_ports(ports: &[(u16, SocketAddr)], more: &str) -> Running {
     let serve: Vec<String> = ports.iter().map(|(port, addr)| format!("pay.shop:{port}={addr}")).collect();
     let text = format!("state-dir = \"/s\"\nserve = {serve:?}\n{more}");
     let config = SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap();
-    let (delivery, tasks, readiness) = (Delivery::new(&config), Tasks::new(), Readiness::new());
-    let refusing = Refusing::default();
+    let (delivery, tasks, readiness) = (AppConnector::new(&config), Tasks::new(), Readiness::new());
+    let refusing = RefusingPorts::default();
     let (said, told) = watch::channel(None);
     let said = Mutex::new(said);
-    let tell: Tell = Arc::new(move |_, health| {
+    let tell: HealthCallback = Arc::new(move |_, health| {
         said.lock().unwrap().send_replace(Some(health));
     });
     let (metrics, text) = (HealthMetrics::default(), Metrics::new());
@@ -233,7 +233,7 @@ async fn refusals_can_be_left_to_checks() {
     drop(closed);
     let text = format!("state-dir = \"/s\"\nserve = \"pay.shop:80={addr}\"\npassive-health = false");
     let config = SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap();
-    assert!(checked(&config, &Delivery::new(&config), &Refusing::default()).is_empty());
+    assert!(checked_ports(&config, &AppConnector::new(&config), &RefusingPorts::default()).is_empty());
 }
 
 #[test]
@@ -243,7 +243,7 @@ fn a_service_starts_as_its_checks_say() {
             "state-dir = \"/s\"\nserve = [\"pay.shop:80=127.0.0.1:1\", \"pay.shop:81=127.0.0.1:2\"]\n{more}"
         );
         let config = SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap();
-        initial(&config, &Refusing::default(), &service())
+        initial_health(&config, &RefusingPorts::default(), &service())
     };
     let check = |more: &str| format!("[[health]]\nservice = \"pay.shop\"\nkind = \"tcp\"\n{more}\n");
     assert_eq!(of(""), Health::Healthy);
@@ -273,18 +273,18 @@ async fn a_port_where_nobody_listens_is_unhealthy_from_the_start() {
         (format!("{down}, \"pay.shop:53/udp={closed}\""), Health::Healthy),
     ] {
         let config = config(&serve);
-        let refusing = Refusing::find(&config, &Delivery::new(&config)).await;
-        assert_eq!(initial(&config, &refusing, &service()), health, "{serve}");
+        let refusing = RefusingPorts::find(&config, &AppConnector::new(&config)).await;
+        assert_eq!(initial_health(&config, &refusing, &service()), health, "{serve}");
     }
     drop(open);
 
     let config = config(&down);
-    let refusing = Refusing::find(&config, &Delivery::new(&config)).await;
+    let refusing = RefusingPorts::find(&config, &AppConnector::new(&config)).await;
     let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
-    let tell: Tell = Arc::new(move |_, health| {
+    let tell: HealthCallback = Arc::new(move |_, health| {
         let _ = tell.send(health);
     });
-    let (delivery, tasks) = (Delivery::new(&config), Tasks::new());
+    let (delivery, tasks) = (AppConnector::new(&config), Tasks::new());
     start(&config, (&delivery, &refusing), tell, &HealthMetrics::default(), (&tasks, &Readiness::new()));
     let _listener = again(closed).await;
     assert_eq!(timeout(SOON, told.recv()).await.unwrap(), Some(Health::Healthy));

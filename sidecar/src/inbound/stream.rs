@@ -1,12 +1,14 @@
 //! One stream of a peer: its header, the decision, the delivery, and the relay, which ends when the decision changes.
 
-use super::Inbound;
-use crate::access::{Access, Direction};
-use crate::bell::when_rung;
-use crate::peer::Peer;
-use crate::relay::{Begun, End, First, Stream, first, read_frame, relay, reset_tcp};
+use super::InboundProxy;
+use crate::access_log::{AccessLogEntry, TrafficDirection};
+use crate::peer::PeerConnection;
+use crate::relay::{
+    FirstSender, RelayEnd, RelayPrelude, RelayStream, read_frame, relay, reset_tcp, wait_first_sender,
+};
+use crate::wake_filter::poll_when_woken;
 use causeway_model::{PortKey, Protocol, ServiceName};
-use causeway_policy::{InboundPolicy, Operation, RefuseReason, Ruling};
+use causeway_policy::{AccessOutcome, InboundPolicy, Operation, RefuseReason};
 use causeway_transport::{RecvStream, SendStream};
 use causeway_wire::data::{DataMessage, MAX_STREAM_HEADER, StreamAnswer, StreamHeader};
 use causeway_wire::{CloseCode, Message};
@@ -18,30 +20,30 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 /// How long a peer may take to send the header of a stream that it opened.
-pub(crate) const HEADER: Duration = Duration::from_secs(5);
+pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A stream that is not served: what the peer is told, and what the operator is.
-pub(crate) struct Refused {
+pub(crate) struct StreamRefusal {
     pub(crate) code: CloseCode,
     pub(crate) detail: String,
     /// What the access policies say, if they are the reason.
-    pub(crate) ruling: Option<Box<Ruling>>,
+    pub(crate) ruling: Option<Box<AccessOutcome>>,
 }
 
-impl Refused {
+impl StreamRefusal {
     /// One for `code`, of which the operator is told `detail`.
     pub(crate) fn new(code: CloseCode, detail: &impl ToString) -> Self {
         Self { code, detail: detail.to_string(), ruling: None }
     }
 }
 
-impl From<CloseCode> for Refused {
+impl From<CloseCode> for StreamRefusal {
     fn from(code: CloseCode) -> Self {
         Self::new(code, &"")
     }
 }
 
-impl From<RefuseReason> for Refused {
+impl From<RefuseReason> for StreamRefusal {
     fn from(reason: RefuseReason) -> Self {
         let code = match &reason {
             // a moment later it will be known, and until then another endpoint may know
@@ -58,12 +60,17 @@ impl From<RefuseReason> for Refused {
 }
 
 /// Serves a stream to its end.
-pub(crate) async fn serve(inbound: &Inbound, peer: &Arc<Peer>, (send, mut recv): (SendStream, RecvStream)) {
-    let header = timeout(HEADER, read_frame(&mut recv, MAX_STREAM_HEADER)).await;
+pub(crate) async fn serve(
+    inbound: &InboundProxy,
+    peer: &Arc<PeerConnection>,
+    (send, mut recv): (SendStream, RecvStream),
+) {
+    let header = timeout(HEADER_TIMEOUT, read_frame(&mut recv, MAX_STREAM_HEADER)).await;
     if let Ok(Ok(DataMessage::HalfClosed(half))) = &header {
-        return peer.half_closed.tell(half.stream);
+        return peer.half_closed.insert(half.stream);
     }
-    let mut access = Access::begin(Direction::Inbound, &inbound.metrics, inbound.drain.guard());
+    let mut access =
+        AccessLogEntry::for_connection(TrafficDirection::Inbound, &inbound.metrics, inbound.drain.guard());
     access.src = Some(peer.identity.clone());
     access.src_instance = Some((peer.cluster, peer.instance));
     access.dst_identity = Some(inbound.membership.svid.current().id().clone());
@@ -71,140 +78,154 @@ pub(crate) async fn serve(inbound: &Inbound, peer: &Arc<Peer>, (send, mut recv):
         && matches!(header.protocol, Protocol::Http | Protocol::Grpc)
     {
         access.service = Some((header.service.clone(), header.port));
-        access.serves = inbound.policy.borrow().serves(&header.service);
+        access.is_served = inbound.policy.borrow().serves(&header.service);
         access.protocol = header.protocol;
         // in memory of its own, for streams of connections are open for longer
-        return Box::pin(crate::http::server::serve(inbound, peer, (send, recv), header, &mut access)).await;
+        return Box::pin(crate::http_proxy::inbound_request::serve(
+            inbound,
+            peer,
+            (send, recv),
+            header,
+            &mut access,
+        ))
+        .await;
     }
-    let mut stream = Stream::new((send, recv));
+    let mut stream = RelayStream::new((send, recv));
     match header {
-        Ok(Ok(DataMessage::Header(header))) => answer(inbound, peer, stream, header, &mut access).await,
+        Ok(Ok(DataMessage::Header(header))) => serve_opaque(inbound, peer, stream, header, &mut access).await,
         Ok(Ok(_)) => {
-            access.failed(CloseCode::ProtocolViolation.reason(), &"the stream did not begin with its header");
+            access.record_failure(
+                CloseCode::ProtocolViolation.reason(),
+                &"the stream did not begin with its header",
+            );
             stream.abort(CloseCode::ProtocolViolation);
         }
-        Ok(Err(error)) => match peer.ending() {
-            Some(ending) => access.failed(ending.code.reason(), &ending.text),
-            None => access.failed(error.reason(), &error),
+        Ok(Err(error)) => match peer.local_close() {
+            Some(ending) => access.record_failure(ending.code.reason(), &ending.text),
+            None => access.record_failure(error.reason(), &error),
         },
         Err(_) => {
-            access.failed("header-timeout", &format!("no header within {HEADER:?}"));
+            access.record_failure("header-timeout", &format!("no header within {HEADER_TIMEOUT:?}"));
             stream.abort(CloseCode::ProtocolViolation);
         }
     }
 }
 
-async fn answer(
-    inbound: &Inbound,
-    peer: &Peer,
-    mut stream: Stream,
+async fn serve_opaque(
+    inbound: &InboundProxy,
+    peer: &PeerConnection,
+    mut stream: RelayStream,
     header: StreamHeader,
-    access: &mut Access,
+    access: &mut AccessLogEntry,
 ) {
     let (service, port) = (header.service.clone(), header.port);
     access.service = Some((service.clone(), port));
-    access.serves = inbound.policy.borrow().serves(&service);
+    access.is_served = inbound.policy.borrow().serves(&service);
     access.protocol = header.protocol;
     if header.protocol == Protocol::Udp {
         // in memory of its own, for streams of connections are many more
         return Box::pin(crate::udp::serve(inbound, peer, stream, &header, access)).await;
     }
     match admit(inbound, peer, &header).await {
-        Ok(Admitted { tcp, would_refuse, descriptor, permit: _permit }) => {
+        Ok(AdmittedConnection { tcp, would_refuse, descriptor, permit: _permit }) => {
             access.descriptor = Some(descriptor);
-            access.connected();
-            let Some(begun) = accept(&mut stream, would_refuse.is_some()).await else {
-                match peer.ending() {
-                    Some(ending) => access.failed(ending.code.reason(), &ending.text),
-                    None if stream.came_to_nothing().await => return access.ended(CloseCode::Done.reason()),
-                    None => access.failed("stream-closed", &"the peer did not wait for the answer"),
+            access.mark_connected();
+            let Some(prelude) = accept(&mut stream, would_refuse.is_some()).await else {
+                match peer.local_close() {
+                    Some(ending) => access.record_failure(ending.code.reason(), &ending.text),
+                    None if stream.is_abandoned().await => {
+                        return access.set_reason(CloseCode::Done.reason());
+                    }
+                    None => access.record_failure("stream-closed", &"the peer did not wait for the answer"),
                 }
                 return reset_tcp(&tcp);
             };
             let operation = Operation::Opaque { port: PortKey::tcp(port) };
             let idle = inbound.limits.idle_timeout.get();
             let ended = {
-                let revoked = pin!(revoked(inbound, peer, &service, &operation));
+                let revoked = pin!(wait_revoked(inbound, peer, &service, &operation));
                 tokio::select! {
                     biased;
-                    refused = when_rung(revoked) => Err(refused),
-                    end = carry((&tcp, &mut stream), (begun, would_refuse), (&mut *access, peer), idle) => Ok(end),
+                    refused = poll_when_woken(revoked) => Err(refused),
+                    end = relay_connection((&tcp, &mut stream), (prelude, would_refuse), (&mut *access, peer), idle) => Ok(end),
                 }
             };
             match ended {
                 Ok(end) => {
                     drop(tcp);
-                    access.relayed(end, peer);
-                    if end == End::Done {
+                    access.record_relay_end(end, peer);
+                    if end == RelayEnd::Done {
                         stream.done().await;
                     }
                 }
                 Err(refused) => {
-                    access.failed(refused.code.reason(), &refused.detail);
+                    access.record_failure(refused.code.reason(), &refused.detail);
                     stream.abort(refused.code);
                     reset_tcp(&tcp);
                 }
             }
         }
         Err(refused) => {
-            access.failed(refused.code.reason(), &refused.detail);
-            say(&mut stream, StreamAnswer::Refused(refused.code.code())).await;
-            stream.refuse(refused.code);
+            access.record_failure(refused.code.reason(), &refused.detail);
+            send_reply(&mut stream, StreamAnswer::Refused(refused.code.code())).await;
+            stream.stop_and_finish(refused.code);
         }
     }
 }
 
 /// Tells the peer that its stream is accepted; `None` if it could not be told. What was said before the relay may be part of that: unless
 /// it is told `at_once`, the acceptance goes with the answer of an application that was asked something.
-async fn accept(stream: &mut Stream, at_once: bool) -> Option<Option<Box<Begun>>> {
+async fn accept(stream: &mut RelayStream, at_once: bool) -> Option<Option<Box<RelayPrelude>>> {
     let accepted = DataMessage::from(StreamAnswer::Accepted).to_frame().ok()?;
-    let mut begun = if at_once { None } else { Begun::asked(stream) };
-    match &mut begun {
-        Some(begun) if begun.waits => begun.rest.push(accepted),
+    let mut prelude = if at_once { None } else { RelayPrelude::from_stream(stream) };
+    match &mut prelude {
+        Some(prelude) if prelude.may_delay => prelude.rest.push(accepted),
         _ => stream.halves().0.write_chunk(accepted).await.ok()?,
     }
-    Some(begun)
+    Some(prelude)
 }
 
 /// Carries a connection to its end, of which something was said before, and which access policies in dry-run mode may refuse.
-async fn carry(
-    (tcp, stream): (&TcpStream, &mut Stream),
-    (mut begun, would_refuse): (Option<Box<Begun>>, Option<Box<Ruling>>),
-    (access, peer): (&mut Access, &Peer),
+async fn relay_connection(
+    (tcp, stream): (&TcpStream, &mut RelayStream),
+    (mut prelude, would_refuse): (Option<Box<RelayPrelude>>, Option<Box<AccessOutcome>>),
+    (access, peer): (&mut AccessLogEntry, &PeerConnection),
     idle: Duration,
-) -> End {
+) -> RelayEnd {
     if let Some(ruling) = would_refuse {
-        match Box::pin(rehearse((tcp, stream), &ruling, access, idle)).await {
-            Ok(said) => begun = said,
+        match Box::pin(record_dry_run_on_data((tcp, stream), &ruling, access, idle)).await {
+            Ok(data) => prelude = data,
             Err(end) => return end,
         }
     }
-    relay(tcp, stream, begun, (&access.meter, &peer.readers), idle).await
+    relay(tcp, stream, prelude, (&access.meter, &peer.readers), idle).await
 }
 
 /// Waits until something is said on a connection before it tells that access policies in dry-run mode would refuse it, by `ruling`: until then
 /// it may come to nothing, and its caller make requests, which are asked about one by one.
-async fn rehearse(
-    (tcp, stream): (&TcpStream, &mut Stream),
-    ruling: &Ruling,
-    access: &mut Access,
+async fn record_dry_run_on_data(
+    (tcp, stream): (&TcpStream, &mut RelayStream),
+    ruling: &AccessOutcome,
+    access: &mut AccessLogEntry,
     idle: Duration,
-) -> Result<Option<Box<Begun>>, End> {
+) -> Result<Option<Box<RelayPrelude>>, RelayEnd> {
     let mut byte = [0];
-    let first = first(tcp.peek(&mut byte), stream, &access.meter, idle).await;
-    let said = match &first {
-        First::Tcp(count) => *count > 0,
-        First::Stream(Ok(None)) => !stream.came_to_nothing().await,
-        First::Stream(heard) => heard.is_ok(),
-        First::Nobody(_) => false,
+    let first = wait_first_sender(tcp.peek(&mut byte), stream, &access.meter, idle).await;
+    let data = match &first {
+        FirstSender::Tcp(count) => *count > 0,
+        FirstSender::Stream(Ok(None)) => !stream.is_abandoned().await,
+        FirstSender::Stream(received) => received.is_ok(),
+        FirstSender::Neither(_) => false,
     };
-    if said {
-        access.would_refuse(ruling);
+    if data {
+        access.record_dry_run_refusal(ruling);
     }
     match first {
-        First::Tcp(_) => Ok(None),
-        First::Stream(heard) => Ok(Some(Box::new(Begun { heard: Some(heard), ..Begun::default() }))),
-        First::Nobody(end) => {
+        FirstSender::Tcp(_) => Ok(None),
+        FirstSender::Stream(received) => {
+            Ok(Some(Box::new(RelayPrelude { received: Some(received), ..RelayPrelude::default() })))
+        }
+        FirstSender::Neither(end) => {
             stream.abort(CloseCode::TcpReset);
             reset_tcp(tcp);
             Err(end)
@@ -213,94 +234,102 @@ async fn rehearse(
 }
 
 /// Whether the peer may do `operation` on `service` now. `access` is told of access policies in dry-run mode that would refuse it.
-pub(crate) fn permitted(
-    inbound: &Inbound,
-    peer: &Peer,
+pub(crate) fn authorize(
+    inbound: &InboundProxy,
+    peer: &PeerConnection,
     service: &ServiceName,
     operation: &Operation<'_>,
-    access: &mut Access,
-) -> Result<(), Refused> {
+    access: &mut AccessLogEntry,
+) -> Result<(), StreamRefusal> {
     // where requests follow, each is asked about
-    let told = !matches!(operation, Operation::Opening { .. });
-    if let Some(ruling) = judge(inbound, peer, service, operation)?.filter(|_| told) {
-        access.would_refuse(&ruling);
+    let should_record = !matches!(operation, Operation::Opening { .. });
+    if let Some(ruling) = evaluate(inbound, peer, service, operation)?.filter(|_| should_record) {
+        access.record_dry_run_refusal(&ruling);
     }
     Ok(())
 }
 
 /// Whether the peer may do `operation` on `service` now, and how access policies in dry-run mode would refuse it.
-fn judge(
-    inbound: &Inbound,
-    peer: &Peer,
+fn evaluate(
+    inbound: &InboundProxy,
+    peer: &PeerConnection,
     service: &ServiceName,
     operation: &Operation<'_>,
-) -> Result<Option<Ruling>, Refused> {
+) -> Result<Option<AccessOutcome>, StreamRefusal> {
     // those who may not have heard of the drain yet are served
     if inbound.drain.is_closed() {
         return Err(CloseCode::Draining.into());
     }
     if peer.is_expired() {
         let detail = "the certificate that the peer connected with has expired";
-        return Err(Refused::new(CloseCode::Draining, &detail));
+        return Err(StreamRefusal::new(CloseCode::Draining, &detail));
     }
-    let judgement = inbound.policy.borrow().judge(&peer.caller, service, operation);
-    let would_refuse = judgement.would_refuse().cloned();
+    let judgement = inbound.policy.borrow().authorize(&peer.caller, service, operation);
+    let would_refuse = judgement.dry_run_denial().cloned();
     judgement.refused.map_or(Ok(would_refuse), |reason| Err(reason.into()))
 }
 
 /// A connection to the application that a peer may have.
-struct Admitted {
+struct AdmittedConnection {
     tcp: TcpStream,
     /// How access policies in dry-run mode would refuse it.
-    would_refuse: Option<Box<Ruling>>,
+    would_refuse: Option<Box<AccessOutcome>>,
     descriptor: OwnedSemaphorePermit,
     permit: OwnedSemaphorePermit,
 }
 
 /// A connection to the application, if this peer may have one.
-async fn admit(inbound: &Inbound, peer: &Peer, header: &StreamHeader) -> Result<Admitted, Refused> {
+async fn admit(
+    inbound: &InboundProxy,
+    peer: &PeerConnection,
+    header: &StreamHeader,
+) -> Result<AdmittedConnection, StreamRefusal> {
     let began = Instant::now();
     let operation = Operation::Opaque { port: PortKey::tcp(header.port) };
-    let would_refuse = judge(inbound, peer, &header.service, &operation)?.map(Box::new);
+    let would_refuse = evaluate(inbound, peer, &header.service, &operation)?.map(Box::new);
     let permit = Arc::clone(&inbound.streams).try_acquire_owned().map_err(|_| CloseCode::Overloaded)?;
-    let descriptor =
-        inbound.descriptors.take().map_err(|error| Refused::new(CloseCode::Overloaded, &error))?;
+    let descriptor = inbound
+        .descriptors
+        .try_acquire()
+        .map_err(|error| StreamRefusal::new(CloseCode::Overloaded, &error))?;
     let tcp = dial(inbound, header).await?;
     inbound.metrics.upstream_seconds.observe(began.elapsed().as_secs_f64());
-    Ok(Admitted { tcp, would_refuse, descriptor, permit })
+    Ok(AdmittedConnection { tcp, would_refuse, descriptor, permit })
 }
 
 /// A connection to the application, within the caller's time.
-pub(crate) async fn dial(inbound: &Inbound, header: &StreamHeader) -> Result<TcpStream, Refused> {
+pub(crate) async fn dial(inbound: &InboundProxy, header: &StreamHeader) -> Result<TcpStream, StreamRefusal> {
     let own = inbound.limits.upstream_connect_timeout.get();
     let theirs = match header.deadline_ms {
         0 => own,
         ms => Duration::from_millis(ms.into()),
     };
-    let dialled = inbound.delivery.dial(&header.service, header.port, own.min(theirs)).await;
-    dialled.map_err(|error| {
+    let dialed = inbound.delivery.dial(&header.service, header.port, own.min(theirs)).await;
+    dialed.map_err(|error| {
         let late = error.code == CloseCode::UpstreamTimeout && theirs < own;
         let code = if late { CloseCode::DeadlineExceeded } else { error.code };
-        Refused::new(code, &error)
+        StreamRefusal::new(code, &error)
     })
 }
 
 /// Resolves when the peer may no longer do `operation`, which it was permitted.
-pub(crate) async fn revoked(
-    inbound: &Inbound,
-    peer: &Peer,
+pub(crate) async fn wait_revoked(
+    inbound: &InboundProxy,
+    peer: &PeerConnection,
     service: &ServiceName,
     operation: &Operation<'_>,
-) -> Refused {
-    withdrawn(inbound, |policy| policy.judge(&peer.caller, service, operation).refused.map(Refused::from))
-        .await
+) -> StreamRefusal {
+    wait_policy_refusal(inbound, |policy| {
+        policy.authorize(&peer.caller, service, operation).refused.map(StreamRefusal::from)
+    })
+    .await
 }
 
 /// Resolves when `refuses` has a reason, which it is asked for now and whenever the policy changes.
-pub(crate) async fn withdrawn(
-    inbound: &Inbound,
-    refuses: impl Fn(&Arc<InboundPolicy>) -> Option<Refused>,
-) -> Refused {
+pub(crate) async fn wait_policy_refusal(
+    inbound: &InboundProxy,
+    refuses: impl Fn(&Arc<InboundPolicy>) -> Option<StreamRefusal>,
+) -> StreamRefusal {
     let mut policy = inbound.policy.clone();
     loop {
         let now = Arc::clone(&policy.borrow_and_update());
@@ -316,8 +345,8 @@ pub(crate) async fn withdrawn(
 }
 
 /// Whether the peer could be told.
-pub(crate) async fn say(stream: &mut Stream, answer: StreamAnswer) -> bool {
-    match DataMessage::from(answer).to_frame() {
+pub(crate) async fn send_reply(stream: &mut RelayStream, reply: StreamAnswer) -> bool {
+    match DataMessage::from(reply).to_frame() {
         Ok(frame) => stream.halves().0.write_chunk(frame).await.is_ok(),
         Err(_) => false,
     }

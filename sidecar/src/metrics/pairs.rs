@@ -3,7 +3,7 @@
 //! Owns that there are no more than [`MAX_PAIRS`] of them, however many peers call: what is beyond counts as one, called
 //! `other`. A connection resolves its pair once.
 
-use crate::access::Direction;
+use crate::access_log::TrafficDirection;
 use causeway_model::{ServiceName, SpiffeId};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -18,46 +18,46 @@ pub(crate) const MAX_PAIRS: usize = 512;
 /// What the rest is called.
 const OTHER: &str = "other";
 
-type Labels = [(&'static str, String); 3];
-type Outcome = [(&'static str, String); 4];
+type ServicePairLabels = [(&'static str, String); 3];
+type PairOutcomeLabels = [(&'static str, String); 4];
 
 /// Whom connections are between, and what of them is counted.
 #[derive(Debug)]
-pub(crate) struct Pair {
-    labels: Labels,
+pub(crate) struct PairMetrics {
+    labels: ServicePairLabels,
     connections: Counter,
     pub(crate) to_mesh: Counter,
     pub(crate) from_mesh: Counter,
     duration: Histogram,
     connect: Histogram,
-    all_outcomes: Family<Outcome, Counter>,
+    all_outcomes: Family<PairOutcomeLabels, Counter>,
     /// Those that occurred: few.
     outcomes: Mutex<Vec<(&'static str, Counter)>>,
 }
 
 /// The families.
 #[derive(Debug)]
-pub(crate) struct Pairs {
-    connections: Family<Labels, Counter>,
-    to_mesh: Family<Labels, Counter>,
-    from_mesh: Family<Labels, Counter>,
-    duration: Family<Labels, Histogram>,
-    connect: Family<Labels, Histogram>,
-    outcomes: Family<Outcome, Counter>,
-    known: Mutex<Known>,
+pub(crate) struct PairFamilies {
+    connections: Family<ServicePairLabels, Counter>,
+    to_mesh: Family<ServicePairLabels, Counter>,
+    from_mesh: Family<ServicePairLabels, Counter>,
+    duration: Family<ServicePairLabels, Histogram>,
+    connect: Family<ServicePairLabels, Histogram>,
+    outcomes: Family<PairOutcomeLabels, Counter>,
+    index: Mutex<PairIndex>,
 }
 
 /// The pairs that are told apart, by direction.
 #[derive(Debug, Default)]
-struct Known {
-    outbound: BySource,
-    inbound: BySource,
+struct PairIndex {
+    outbound: PairsBySource,
+    inbound: PairsBySource,
     count: usize,
 }
 
-type BySource = FxHashMap<SpiffeId, FxHashMap<ServiceName, Arc<Pair>>>;
+type PairsBySource = FxHashMap<SpiffeId, FxHashMap<ServiceName, Arc<PairMetrics>>>;
 
-impl Default for Pairs {
+impl Default for PairFamilies {
     fn default() -> Self {
         Self {
             connections: Family::default(),
@@ -68,64 +68,66 @@ impl Default for Pairs {
             // from 250 us, a peer in the same rack, to 4 s, about the usual timeout
             connect: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.00025, 2.0, 15))),
             outcomes: Family::default(),
-            known: Mutex::default(),
+            index: Mutex::default(),
         }
     }
 }
 
-impl Pairs {
+impl PairFamilies {
     /// Adds them under `prefix`; `what` is counted.
     pub(super) fn register(&self, r: &mut Registry, prefix: &str, what: &str) {
-        let of = "by source and destination service";
+        let get = "by source and destination service";
         let name = |name: &str| format!("{prefix}_{name}");
         let begun = if prefix == "service" { "connections" } else { "begun" };
-        r.register(name(begun), format!("{what} {of}"), self.connections.clone());
-        r.register(name("to_mesh_bytes"), format!("Bytes into the mesh {of}"), self.to_mesh.clone());
-        r.register(name("from_mesh_bytes"), format!("Bytes out of the mesh {of}"), self.from_mesh.clone());
+        r.register(name(begun), format!("{what} {get}"), self.connections.clone());
+        r.register(name("to_mesh_bytes"), format!("Bytes into the mesh {get}"), self.to_mesh.clone());
+        r.register(name("from_mesh_bytes"), format!("Bytes out of the mesh {get}"), self.from_mesh.clone());
         r.register(
             name("duration_seconds"),
-            format!("{what}, how long they lasted {of}"),
+            format!("{what}, how long they lasted {get}"),
             self.duration.clone(),
         );
         r.register(
             name("connect_seconds"),
-            format!("{what}, the time until an endpoint accepted {of}"),
+            format!("{what}, the time until an endpoint accepted {get}"),
             self.connect.clone(),
         );
-        r.register(name("outcomes"), format!("{what} {of} and how they ended"), self.outcomes.clone());
+        r.register(name("outcomes"), format!("{what} {get} and how they ended"), self.outcomes.clone());
     }
 
     /// The pair of `source` and `destination`; without one of them, and beyond [`MAX_PAIRS`], that of the rest.
-    pub(crate) fn of(
+    pub(crate) fn get(
         &self,
-        direction: Direction,
+        direction: TrafficDirection,
         source: Option<&SpiffeId>,
         destination: Option<&ServiceName>,
-    ) -> Arc<Pair> {
+    ) -> Arc<PairMetrics> {
         let (Some(source), Some(destination)) = (source, destination) else {
             return Arc::new(self.pair(direction, OTHER, OTHER));
         };
-        let mut known = self.known();
-        if let Some(pair) = known.of(direction).get(source).and_then(|of_source| of_source.get(destination)) {
+        let mut index = self.index();
+        if let Some(pair) =
+            index.for_direction(direction).get(source).and_then(|of_source| of_source.get(destination))
+        {
             return Arc::clone(pair);
         }
-        if known.count >= MAX_PAIRS {
+        if index.count >= MAX_PAIRS {
             return Arc::new(self.pair(direction, OTHER, OTHER));
         }
         let pair = Arc::new(self.pair(direction, &source.to_string(), &destination.to_string()));
-        known.count += 1;
-        let of_source = known.of(direction).entry(source.clone()).or_default();
+        index.count += 1;
+        let of_source = index.for_direction(direction).entry(source.clone()).or_default();
         of_source.insert(destination.clone(), Arc::clone(&pair));
         pair
     }
 
-    fn pair(&self, direction: Direction, source: &str, destination: &str) -> Pair {
+    fn pair(&self, direction: TrafficDirection, source: &str, destination: &str) -> PairMetrics {
         let labels = [
             ("direction", direction.as_str().to_owned()),
             ("source", source.to_owned()),
             ("destination", destination.to_owned()),
         ];
-        Pair {
+        PairMetrics {
             connections: self.connections.get_or_create_owned(&labels),
             to_mesh: self.to_mesh.get_or_create_owned(&labels),
             from_mesh: self.from_mesh.get_or_create_owned(&labels),
@@ -137,23 +139,23 @@ impl Pairs {
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn index(&self) -> MutexGuard<'_, PairIndex> {
+        self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Known {
-    fn of(&mut self, direction: Direction) -> &mut BySource {
+impl PairIndex {
+    fn for_direction(&mut self, direction: TrafficDirection) -> &mut PairsBySource {
         match direction {
-            Direction::Outbound => &mut self.outbound,
-            Direction::Inbound => &mut self.inbound,
+            TrafficDirection::Outbound => &mut self.outbound,
+            TrafficDirection::Inbound => &mut self.inbound,
         }
     }
 }
 
-impl Pair {
+impl PairMetrics {
     /// A connection with what it said so far, in bytes, that took `connect` to be accepted, if it was.
-    pub(crate) fn begun(&self, (to_mesh, from_mesh): (u64, u64), connect: Option<Duration>) {
+    pub(crate) fn record_start(&self, (to_mesh, from_mesh): (u64, u64), connect: Option<Duration>) {
         self.connections.inc();
         self.to_mesh.inc_by(to_mesh);
         self.from_mesh.inc_by(from_mesh);
@@ -163,7 +165,7 @@ impl Pair {
     }
 
     /// A connection ended.
-    pub(crate) fn ended(&self, reason: &'static str, duration: Duration) {
+    pub(crate) fn record_end(&self, reason: &'static str, duration: Duration) {
         self.duration.observe(duration.as_secs_f64());
         let mut outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, count)) = outcomes.iter().find(|(known, _)| *known == reason) {
@@ -193,14 +195,14 @@ mod tests {
 
     #[test]
     fn a_pair_is_resolved_once_and_counted_with_its_outcomes() {
-        let (pairs, all) = (Pairs::default(), Metrics::new());
+        let (pairs, all) = (PairFamilies::default(), Metrics::new());
         all.registry(|registry| pairs.register(registry, "service", "Connections"));
         let pay = "pay.shop".parse().unwrap();
-        let pair = || pairs.of(Direction::Inbound, Some(&id("web")), Some(&pay));
+        let pair = || pairs.get(TrafficDirection::Inbound, Some(&id("web")), Some(&pay));
         assert!(Arc::ptr_eq(&pair(), &pair()));
         for reason in ["done", "tcp-reset", "done"] {
-            pair().begun((3, 4), Some(Duration::from_millis(2)));
-            pair().ended(reason, Duration::from_secs(1));
+            pair().record_start((3, 4), Some(Duration::from_millis(2)));
+            pair().record_end(reason, Duration::from_secs(1));
         }
         let of = "direction=\"inbound\",source=\"spiffe://iad.mesh/ns/shop/sa/web\",destination=\"pay.shop\"";
         let text = all.encode();
@@ -220,14 +222,14 @@ mod tests {
 
     #[test]
     fn however_many_call_the_families_stay_bounded() {
-        let (pairs, all) = (Pairs::default(), Metrics::new());
+        let (pairs, all) = (PairFamilies::default(), Metrics::new());
         all.registry(|registry| pairs.register(registry, "service", "Connections"));
         let pay = "pay.shop".parse().unwrap();
         for caller in 0..MAX_PAIRS + 100 {
             let source = id(&format!("web{caller}"));
-            pairs.of(Direction::Inbound, Some(&source), Some(&pay)).begun((0, 0), None);
+            pairs.get(TrafficDirection::Inbound, Some(&source), Some(&pay)).record_start((0, 0), None);
         }
-        pairs.of(Direction::Outbound, None, Some(&pay)).begun((0, 0), None);
+        pairs.get(TrafficDirection::Outbound, None, Some(&pay)).record_start((0, 0), None);
         let text = all.encode();
         let lines: Vec<&str> =
             text.lines().filter(|line| line.starts_with("causeway_service_connections_total")).collect();

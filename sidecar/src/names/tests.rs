@@ -1,7 +1,7 @@
 //! Names against a directory of the test's own.
 
 use super::*;
-use causeway_dns::{NameError, Names};
+use causeway_dns::{MeshNameError, MeshNames};
 use causeway_model::{ClusterFacts, ClusterId, Locality};
 use causeway_wire::view::Offer;
 use std::collections::BTreeMap;
@@ -35,16 +35,16 @@ impl Fake {
     }
 }
 
-impl Directory for Fake {
-    fn subscribe(&self, name: &VipName) -> Subscribed {
+impl ServiceDirectory for Fake {
+    fn subscribe(&self, name: &VipName) -> SubscribedService {
         self.subscribed.fetch_add(1, Relaxed);
         let told = self.told(&name.service.to_string());
-        Subscribed { view: told.subscribe(), guard: Box::new(told) }
+        SubscribedService { view: told.subscribe(), guard: Box::new(told) }
     }
 
-    fn vip(&self, name: VipName) -> Answer<Result<Vip, VipError>> {
+    fn vip(&self, name: VipName) -> DirectoryFuture<Result<Vip, VipQueryError>> {
         if self.silent.load(Relaxed) {
-            return Box::pin(async { Err(VipError::NoGateway) });
+            return Box::pin(async { Err(VipQueryError::NoGateway) });
         }
         let mut vips = self.vips.lock().unwrap();
         let at = vips.iter().position(|known| *known == name).unwrap_or_else(|| {
@@ -54,13 +54,17 @@ impl Directory for Fake {
         Box::pin(async move { Ok(vip(at)) })
     }
 
-    fn name_of(&self, vip: Vip) -> Answer<Result<VipName, VipError>> {
+    fn name_of(&self, vip: Vip) -> DirectoryFuture<Result<VipName, VipQueryError>> {
         let known = self.vips.lock().unwrap().get(vip.get() as usize - 1).cloned();
-        let unknown = || VipError::Unknown { reason: "vip-unknown".into(), message: String::new() };
+        let unknown = || VipQueryError::Unknown { reason: "vip-unknown".into(), message: String::new() };
         Box::pin(async move { known.ok_or_else(unknown) })
     }
 
-    fn endpoint_at(&self, _: ServiceName, _: IpAddr) -> Answer<Result<Option<EndpointView>, NoAnswer>> {
+    fn endpoint_at(
+        &self,
+        _: ServiceName,
+        _: IpAddr,
+    ) -> DirectoryFuture<Result<Option<EndpointView>, EndpointLookupError>> {
         Box::pin(async { Ok(None) })
     }
 }
@@ -94,8 +98,8 @@ fn name(name: &str) -> VipName {
 }
 
 /// A table for `most` names, and those whose connections are to be made ready.
-fn table(most: usize) -> (Arc<Fake>, Arc<NameTable>, mpsc::Receiver<Arc<Name>>) {
-    let (warm, warmed) = mpsc::channel(WARM_QUEUE);
+fn table(most: usize) -> (Arc<Fake>, Arc<NameTable>, mpsc::Receiver<Arc<ActiveName>>) {
+    let (warm, warmed) = mpsc::channel(WARM_QUEUE_LEN);
     let fake = Arc::new(Fake::default());
     let names = NameTable::new(Arc::clone(&fake) as _, most, warm);
     (fake, names, warmed)
@@ -108,20 +112,20 @@ fn numbers(ports: &PortSet) -> Vec<String> {
 #[tokio::test(start_paused = true)]
 async fn a_name_is_looked_up_once_and_known_from_then_on() {
     let (fake, names, mut warmed) = table(8);
-    let questions = Questions::of(&names);
+    let questions = MeshNameResolver::of(&names);
     fake.tell("pay.shop", &["80/http 443"]);
-    assert_eq!(questions.known(&name("pay.shop")), None);
+    assert_eq!(questions.cached(&name("pay.shop")), None);
     let resolved = questions.resolve(name("pay.shop")).await.unwrap();
     assert_eq!((resolved.vip, numbers(&resolved.ports)), (vip(0), vec!["80/http".into(), "443/tcp".into()]));
-    assert_eq!(questions.known(&name("pay.shop")), Some(resolved.clone()));
+    assert_eq!(questions.cached(&name("pay.shop")), Some(resolved.clone()));
     assert_eq!(questions.resolve(name("pay.shop")).await, Ok(resolved));
     assert_eq!((questions.name_of(vip(0)), fake.asked()), (Some(name("pay.shop")), 1));
 
     // the first question has the connection made ready, and those of the next seconds do not
     assert_eq!(warmed.try_recv().unwrap().name, name("pay.shop"));
     assert!(warmed.try_recv().is_err());
-    tokio::time::advance(WARM_EVERY).await;
-    questions.known(&name("pay.shop")).unwrap();
+    tokio::time::advance(WARM_INTERVAL).await;
+    questions.cached(&name("pay.shop")).unwrap();
     assert!(warmed.try_recv().is_ok());
 }
 
@@ -130,7 +134,7 @@ async fn a_name_that_nobody_offers_does_not_exist_for_a_moment() {
     let (fake, names, _warmed) = table(8);
     fake.tell("gone.shop", &[]);
     for _ in 0..3 {
-        assert_eq!(names.find(name("gone.shop")).await.unwrap_err(), LookupError::Unknown);
+        assert_eq!(names.find(name("gone.shop")).await.unwrap_err(), NameTableError::Unknown);
     }
     assert_eq!(fake.asked(), 1, "asked for once");
     // as soon as somebody offers it, it is there
@@ -138,12 +142,12 @@ async fn a_name_that_nobody_offers_does_not_exist_for_a_moment() {
     assert_eq!(names.find(name("gone.shop")).await.unwrap().vip, vip(0));
 
     // and one in use that nobody offers any more is gone, with its address kept
-    let questions = Questions::of(&names);
+    let questions = MeshNameResolver::of(&names);
     fake.tell("gone.shop", &[]);
-    assert_eq!(questions.known(&name("gone.shop")), None);
-    assert_eq!(questions.resolve(name("gone.shop")).await, Err(NameError::Unknown));
+    assert_eq!(questions.cached(&name("gone.shop")), None);
+    assert_eq!(questions.resolve(name("gone.shop")).await, Err(MeshNameError::Unknown));
     fake.tell("gone.shop", &["81"]);
-    let back = questions.known(&name("gone.shop")).unwrap();
+    let back = questions.cached(&name("gone.shop")).unwrap();
     assert_eq!((back.vip, numbers(&back.ports)), (vip(0), vec!["81/tcp".into()]));
 }
 
@@ -154,12 +158,12 @@ async fn what_nobody_can_say_now_is_a_failure_in_time_and_not_remembered() {
     let error = names.find(name("late.shop")).await.unwrap_err().to_string();
     assert_eq!(
         (error.as_str(), began.elapsed()),
-        ("no gateway has said anything of late.shop yet", PATIENCE)
+        ("no gateway has said anything of late.shop yet", LOOKUP_TIMEOUT)
     );
     fake.silent.store(true, Relaxed);
     fake.tell("late.shop", &["80"]);
-    let error = Questions::of(&names).resolve(name("late.shop")).await.unwrap_err();
-    assert!(matches!(&error, NameError::Unavailable(why) if why.contains("no gateway")), "{error:?}");
+    let error = MeshNameResolver::of(&names).resolve(name("late.shop")).await.unwrap_err();
+    assert!(matches!(&error, MeshNameError::Unavailable(why) if why.contains("no gateway")), "{error:?}");
     fake.silent.store(false, Relaxed);
     assert!(names.find(name("late.shop")).await.is_ok());
 }
@@ -185,13 +189,13 @@ async fn more_names_than_may_be_looked_up_at_once_wait_for_their_turn() {
 async fn questions_wait_until_there_is_somebody_to_ask() {
     let (fake, names, _warmed) = table(8);
     fake.tell("pay.shop", &["80"]);
-    let questions = Questions::default();
-    assert_eq!((questions.known(&name("pay.shop")), questions.name_of(vip(0))), (None, None));
+    let questions = MeshNameResolver::default();
+    assert_eq!((questions.cached(&name("pay.shop")), questions.name_of(vip(0))), (None, None));
     let (early, reverse) = (questions.resolve(name("pay.shop")), questions.resolve_name_of(vip(0)));
     let early = tokio::spawn(early);
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(!early.is_finished() && fake.asked() == 0);
-    questions.begin(&names);
+    questions.set_table(&names);
     assert_eq!(early.await.unwrap().unwrap().vip, vip(0));
     assert_eq!(reverse.await, Ok(name("pay.shop")));
 }
@@ -199,31 +203,31 @@ async fn questions_wait_until_there_is_somebody_to_ask() {
 #[tokio::test(start_paused = true)]
 async fn an_address_is_known_whether_or_not_its_name_is_in_use() {
     let (fake, names, _warmed) = table(8);
-    let questions = Questions::of(&names);
+    let questions = MeshNameResolver::of(&names);
     fake.tell("pay.shop", &["80"]);
     fake.vips.lock().unwrap().push(name("pay.shop"));
     assert_eq!(questions.name_of(vip(0)), None);
     assert_eq!(questions.resolve_name_of(vip(0)).await, Ok(name("pay.shop")));
     assert_eq!(fake.asked(), 0, "a reverse question does not bring it into use");
     assert_eq!(names.by_vip(vip(0)).await.unwrap().name, name("pay.shop"));
-    assert_eq!((fake.asked(), names.by_vip(vip(1)).await.unwrap_err()), (1, LookupError::Unknown));
+    assert_eq!((fake.asked(), names.by_vip(vip(1)).await.unwrap_err()), (1, NameTableError::Unknown));
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_name_that_was_used_longest_ago_makes_room() {
     #[derive(Default)]
     struct Heard(Mutex<Vec<String>>);
-    impl Follow for Heard {
-        fn follow(&self, name: &Arc<Name>) {
+    impl NameObserver for Heard {
+        fn name_in_use(&self, name: &Arc<ActiveName>) {
             self.0.lock().unwrap().push(format!("+{}", name.name));
         }
-        fn forget(&self, name: &VipName) {
+        fn name_evicted(&self, name: &VipName) {
             self.0.lock().unwrap().push(format!("-{name}"));
         }
     }
     let (fake, names, _warmed) = table(2);
     let heard = Arc::new(Heard::default());
-    names.set_follow(Arc::clone(&heard) as _);
+    names.set_observer(Arc::clone(&heard) as _);
     for service in ["a.shop", "b.shop", "a.shop", "c.shop"] {
         fake.tell(service, &["80"]);
         names.find(name(service)).await.unwrap();
@@ -236,31 +240,32 @@ async fn the_name_that_was_used_longest_ago_makes_room() {
 
 #[test]
 fn names_that_nobody_knows_are_remembered_within_bounds() {
-    let (mut table, now) = (Table::new(8), Instant::now());
-    (0..2_000).for_each(|n| table.add_unknown(name(&format!("s{n}.shop")), Missing::Vip, now));
-    let known =
-        |table: &Table, at| (0..2_000).filter(|n| table.is_unknown(&name(&format!("s{n}.shop")), at)).count();
+    let (mut table, now) = (NameCache::new(8), Instant::now());
+    (0..2_000).for_each(|n| table.add_unknown(name(&format!("s{n}.shop")), MissingNamePart::Vip, now));
+    let known = |table: &NameCache, at| {
+        (0..2_000).filter(|n| table.is_unknown(&name(&format!("s{n}.shop")), at)).count()
+    };
     assert_eq!(known(&table, now), 1_024);
     let later = now + Duration::from_secs(2);
     assert_eq!(known(&table, later), 0);
-    table.add_unknown(name("late.shop"), Missing::Vip, later);
+    table.add_unknown(name("late.shop"), MissingNamePart::Vip, later);
     assert!(table.is_unknown(&name("late.shop"), later), "those that are over make room");
 }
 
 #[test]
 fn names_in_use_go_before_those_that_nobody_offers() {
-    let (mut table, now, held) = (Table::new(2), Instant::now(), Arc::new(()));
+    let (mut table, now, held) = (NameCache::new(2), Instant::now(), Arc::new(()));
     let subscribed = |name: &str| {
         let (_tell, view) = watch::channel(Some(Arc::new(view(name, &[]))));
-        Subscribed { view, guard: Box::new(Arc::clone(&held)) }
+        SubscribedService { view, guard: Box::new(Arc::clone(&held)) }
     };
     for late in ["a.shop", "b.shop", "c.shop"] {
-        table.add_unknown(name(late), Missing::Offers(subscribed(late)), now);
+        table.add_unknown(name(late), MissingNamePart::Offers(subscribed(late)), now);
     }
     assert_eq!(Arc::strong_count(&held), 3, "two of them");
     for n in 0..3 {
         let used = format!("s{n}.shop");
-        table.add(Name::new(name(&used), vip(n), subscribed(&used)));
+        table.add(ActiveName::new(name(&used), vip(n), subscribed(&used)));
         assert_eq!(Arc::strong_count(&held), 3, "two names in all");
     }
     assert_eq!(table.all().count(), 2);
@@ -268,21 +273,21 @@ fn names_in_use_go_before_those_that_nobody_offers() {
 
 #[test]
 fn a_name_that_nobody_offers_stays_in_use_while_it_is_asked_for() {
-    let (mut table, now, held) = (Table::new(8), Instant::now(), Arc::new(()));
+    let (mut table, now, held) = (NameCache::new(8), Instant::now(), Arc::new(()));
     let (_tell, view) = watch::channel(Some(Arc::new(view("late.shop", &[]))));
-    let subscribed = Subscribed { view, guard: Box::new(Arc::clone(&held)) };
-    table.add_unknown(name("late.shop"), Missing::Offers(subscribed), now);
+    let subscribed = SubscribedService { view, guard: Box::new(Arc::clone(&held)) };
+    table.add_unknown(name("late.shop"), MissingNamePart::Offers(subscribed), now);
     let minute = Duration::from_secs(60);
     assert!(table.is_unknown(&name("late.shop"), now + minute / 2));
-    table.forget_unknown(now + minute);
+    table.expire_unknown(now + minute);
     assert_eq!(Arc::strong_count(&held), 2);
-    table.forget_unknown(now + minute * 3 / 2);
+    table.expire_unknown(now + minute * 3 / 2);
     assert_eq!(Arc::strong_count(&held), 1);
 }
 
 #[test]
 fn where_clusters_differ_about_a_port_the_nearest_one_counts() {
-    let ports = offered(&view("pay.shop", &["80/http", "80/tcp 443 53/udp"]));
+    let ports = offered_ports(&view("pay.shop", &["80/http", "80/tcp 443 53/udp"]));
     assert_eq!(ports.iter().find(|port| port.port == 80).unwrap().to_string(), "80/http");
     assert_eq!(ports.iter().count(), 3);
 }
@@ -293,31 +298,31 @@ async fn names_that_were_remembered_are_in_use_before_anybody_asks() {
     #[derive(Default)]
     struct Followed(Mutex<Vec<(VipName, Option<Vec<String>>)>>);
 
-    impl Follow for Followed {
-        fn follow(&self, name: &Arc<Name>) {
+    impl NameObserver for Followed {
+        fn name_in_use(&self, name: &Arc<ActiveName>) {
             let ports = name.ports().map(|ports| numbers(&ports));
             self.0.lock().unwrap().push((name.name.clone(), ports));
         }
 
-        fn forget(&self, _: &VipName) {}
+        fn name_evicted(&self, _: &VipName) {}
     }
 
     let (fake, names, _warm) = table(2);
     let followed = Arc::new(Followed::default());
-    names.set_follow(Arc::clone(&followed) as _);
+    names.set_observer(Arc::clone(&followed) as _);
     fake.tell("b.shop", &["80/tcp"]);
     // of too many the first is left out
     names.restore((0..3).map(|at| (name(["a.shop", "b.shop", "c.shop"][at]), vip(at))).collect());
     assert_eq!(names.by_vip(vip(1)).await.unwrap().name, name("b.shop"));
     assert_eq!(names.table().by_name(&name("a.shop")).map(|name| name.vip), None);
     // one of which no gateway has said anything yet exists, as far as anybody knows
-    assert!(matches!(names.find(name("c.shop")).await, Err(LookupError::Unavailable(_))));
+    assert!(matches!(names.find(name("c.shop")).await, Err(NameTableError::Unavailable(_))));
     // a question that learns of other ports first does not keep them from the follower
     let stop = CancellationToken::new();
-    tokio::spawn(Arc::clone(&names).keep_following(stop.clone()));
+    tokio::spawn(Arc::clone(&names).run_refresh(stop.clone()));
     fake.tell("c.shop", &["53/udp"]);
     assert!(names.find(name("c.shop")).await.unwrap().ports().is_some());
-    tokio::time::sleep(2 * LOOK_EVERY).await;
+    tokio::time::sleep(2 * REFRESH_INTERVAL).await;
     stop.cancel();
     let told = followed.0.lock().unwrap();
     let last = |of: &str| told.iter().rev().find(|(told, _)| *told == name(of)).unwrap().1.clone();
@@ -331,28 +336,30 @@ async fn a_name_whose_address_does_not_lead_here_has_no_answer_but_why() {
     #[derive(Default)]
     struct Taken(std::sync::atomic::AtomicBool);
 
-    impl Follow for Taken {
-        fn follow(&self, name: &Arc<Name>) {
-            name.set_hindrance(self.0.load(Relaxed).then(|| "another socket has the port".to_owned()));
+    impl NameObserver for Taken {
+        fn name_in_use(&self, name: &Arc<ActiveName>) {
+            name.set_unavailable_reason(
+                self.0.load(Relaxed).then(|| "another socket has the port".to_owned()),
+            );
         }
 
-        fn forget(&self, _: &VipName) {}
+        fn name_evicted(&self, _: &VipName) {}
     }
 
     let (fake, names, mut warmed) = table(8);
     let taken = Arc::new(Taken::default());
-    names.set_follow(Arc::clone(&taken) as _);
-    let questions = Questions::of(&names);
+    names.set_observer(Arc::clone(&taken) as _);
+    let questions = MeshNameResolver::of(&names);
     fake.tell("pay.shop", &["8080"]);
     taken.0.store(true, Relaxed);
     for _ in 0..2 {
         let error = questions.resolve(name("pay.shop")).await.unwrap_err();
-        assert_eq!(error, NameError::Unavailable("another socket has the port".to_owned()));
-        assert_eq!(questions.known(&name("pay.shop")), None);
+        assert_eq!(error, MeshNameError::Unavailable("another socket has the port".to_owned()));
+        assert_eq!(questions.cached(&name("pay.shop")), None);
     }
     assert!(warmed.try_recv().is_err(), "nobody is about to connect");
     // the next question finds that it is free
     taken.0.store(false, Relaxed);
     assert_eq!(questions.resolve(name("pay.shop")).await.unwrap().vip, vip(0));
-    assert!(questions.known(&name("pay.shop")).is_some());
+    assert!(questions.cached(&name("pay.shop")).is_some());
 }

@@ -6,37 +6,37 @@ use std::sync::{Mutex, PoisonError};
 use tokio::sync::Notify;
 
 /// How many are remembered. Most are of requests that wait for it; one may be over before its word comes.
-const REMEMBERED: usize = 1024;
+const MAX_STREAMS: usize = 1024;
 
 /// Those of one peer, by the QUIC streams that carry them.
 #[derive(Debug, Default)]
-pub(crate) struct HalfClosed {
+pub(crate) struct HalfClosedStreams {
     streams: Mutex<BTreeSet<u64>>,
-    told: Notify,
+    notify: Notify,
 }
 
-impl HalfClosed {
+impl HalfClosedStreams {
     /// The client of the request on `stream` has closed its half.
-    pub(crate) fn tell(&self, stream: u64) {
+    pub(crate) fn insert(&self, stream: u64) {
         let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
-        if streams.len() >= REMEMBERED {
+        if streams.len() >= MAX_STREAMS {
             streams.pop_first();
         }
         streams.insert(stream);
         drop(streams);
-        self.told.notify_waiters();
+        self.notify.notify_waiters();
     }
 
     /// Resolves when the client of the request on `stream` has closed its half.
-    pub(crate) async fn of(&self, stream: u64) {
+    pub(crate) async fn wait_for(&self, stream: u64) {
         loop {
-            let mut told = pin!(self.told.notified());
+            let mut notify = pin!(self.notify.notified());
             // from here on nothing is missed
-            told.as_mut().enable();
+            notify.as_mut().enable();
             if self.streams.lock().unwrap_or_else(PoisonError::into_inner).remove(&stream) {
                 return;
             }
-            told.await;
+            notify.await;
         }
     }
 }
@@ -49,21 +49,21 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_request_is_told_of_its_own_client() {
-        let told = HalfClosed::default();
-        let mut first = pin!(told.of(1));
+        let notified = HalfClosedStreams::default();
+        let mut first = pin!(notified.wait_for(1));
         assert!(timeout(Duration::from_secs(1), &mut first).await.is_err());
-        told.tell(2);
+        notified.insert(2);
         assert!(timeout(Duration::from_secs(1), &mut first).await.is_err());
-        told.tell(1);
+        notified.insert(1);
         first.await;
         // also if that came before it was asked for
-        told.of(2).await;
+        notified.wait_for(2).await;
     }
 
     #[test]
     fn what_is_remembered_is_bounded() {
-        let told = HalfClosed::default();
-        (0..5000).for_each(|stream| told.tell(stream));
-        assert_eq!(told.streams.lock().unwrap().len(), REMEMBERED);
+        let notified = HalfClosedStreams::default();
+        (0..5000).for_each(|stream| notified.insert(stream));
+        assert_eq!(notified.streams.lock().unwrap().len(), MAX_STREAMS);
     }
 }

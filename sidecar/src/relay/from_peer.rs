@@ -1,58 +1,64 @@
 //! From the peer to the TCP side.
 
-use super::quic::{Heard, Next, Reader};
-use super::tcp::{self, More};
-use super::{End, SHORT, count_of, rest};
-use crate::access::Meter;
-use crate::peer::Readers;
+use super::quic::{AfterChunks, ChunkReader, ChunksResult};
+use super::tcp::{self, WriteHint};
+use super::{RelayEnd, SMALL_MESSAGE_BYTES, maybe_yield, total_len};
+use crate::access_log::ByteMeter;
+use crate::peer::StalledReaders;
 use bytes::Bytes;
 use tokio::net::TcpStream;
 
 /// What was read from the stream and not written to the TCP side yet. It outlives the futures that carry it, so dropping them loses nothing.
 #[derive(Debug)]
-pub(super) struct FromPeer {
-    heard: Option<Box<Heard>>,
+pub(super) struct FromPeerCopier {
+    received: Option<Box<ChunksResult>>,
     chunks: Vec<Bytes>,
     /// How many bytes `chunks` had when they were read.
     count: usize,
-    next: Next,
-    turn: usize,
+    next: AfterChunks,
+    since_yield: usize,
 }
 
-impl FromPeer {
-    pub(super) fn new(heard: Option<Heard>) -> Self {
-        Self { heard: heard.map(Box::new), chunks: Vec::new(), count: 0, next: Next::Unknown, turn: 0 }
+impl FromPeerCopier {
+    pub(super) fn new(received: Option<ChunksResult>) -> Self {
+        Self {
+            received: received.map(Box::new),
+            chunks: Vec::new(),
+            count: 0,
+            next: AfterChunks::Unknown,
+            since_yield: 0,
+        }
     }
 
     /// Carries what the peer says until it has said all. [`write`](Self::write) is to follow: the last chunks may be left, which are
     /// written differently before a FIN and before a reset. Cancel safe.
-    pub(super) async fn carry(
+    pub(super) async fn copy(
         &mut self,
-        reader: &mut Reader<'_>,
+        reader: &mut ChunkReader<'_>,
         tcp: &TcpStream,
-        ends: (&Meter, &Readers),
-    ) -> Result<(), End> {
+        ends: (&ByteMeter, &StalledReaders),
+    ) -> Result<(), RelayEnd> {
         loop {
             if self.chunks.is_empty() {
                 self.read(reader).await?;
             }
-            if matches!(self.next, Next::End) {
+            if matches!(self.next, AfterChunks::End) {
                 return Ok(());
             }
             let lost = tokio::select! {
                 biased;
-                written = self.write(tcp, More::Perhaps, ends) => { written?; None }
+                written = self.write(tcp, WriteHint::SendNow, ends) => { written?; None }
                 // while the application does not read, nobody reads the stream either
                 end = reader.ended() => Some(end),
             };
             match lost {
                 None => {}
-                Some(End::Connection(_)) => {
+                Some(RelayEnd::Connection(_)) => {
                     // the peer may have said all before, and been told that all is here
                     while let Some(chunks) = reader.read().await? {
                         self.add(chunks);
                     }
-                    self.next = Next::End;
+                    self.next = AfterChunks::End;
                 }
                 Some(end) => return Err(end),
             }
@@ -60,32 +66,32 @@ impl FromPeer {
     }
 
     /// The next chunks, and what follows them as far as that is known.
-    async fn read(&mut self, reader: &mut Reader<'_>) -> Result<(), End> {
-        match std::mem::replace(&mut self.next, Next::Unknown) {
-            Next::Unknown => {}
-            Next::End => {
-                self.next = Next::End;
+    async fn read(&mut self, reader: &mut ChunkReader<'_>) -> Result<(), RelayEnd> {
+        match std::mem::replace(&mut self.next, AfterChunks::Unknown) {
+            AfterChunks::Unknown => {}
+            AfterChunks::End => {
+                self.next = AfterChunks::End;
                 return Ok(());
             }
-            Next::Failed(error) => return Err(error.into()),
+            AfterChunks::Failed(error) => return Err(error.into()),
         }
-        let read = match self.heard.take() {
-            Some(heard) => *heard,
+        let read = match self.received.take() {
+            Some(received) => *received,
             None => reader.read().await,
         };
         let Some(mut chunks) = read? else {
-            self.next = Next::End;
+            self.next = AfterChunks::End;
             return Ok(());
         };
-        if count_of(&chunks) <= SHORT {
-            self.next = reader.look(&mut chunks).await;
+        if total_len(&chunks) <= SMALL_MESSAGE_BYTES {
+            self.next = reader.read_ahead(&mut chunks).await;
         }
         self.add(chunks);
         Ok(())
     }
 
     fn add(&mut self, chunks: Vec<Bytes>) {
-        self.count += count_of(&chunks);
+        self.count += total_len(&chunks);
         self.chunks.extend(chunks);
     }
 
@@ -93,18 +99,18 @@ impl FromPeer {
     pub(super) async fn write(
         &mut self,
         tcp: &TcpStream,
-        more: More,
-        (meter, readers): (&Meter, &Readers),
-    ) -> Result<(), End> {
+        more: WriteHint,
+        (meter, readers): (&ByteMeter, &StalledReaders),
+    ) -> Result<(), RelayEnd> {
         tokio::select! {
             biased;
             written = tcp::write_all(tcp, &mut self.chunks, more) => written?,
-            never = readers.waited_for() => match never {},
+            never = readers.track_stall() => match never {},
         }
         self.chunks.clear();
         let count = std::mem::take(&mut self.count);
         meter.add_from_mesh(count);
-        rest(&mut self.turn, count).await;
+        maybe_yield(&mut self.since_yield, count).await;
         Ok(())
     }
 }

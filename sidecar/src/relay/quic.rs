@@ -1,8 +1,8 @@
 //! The QUIC side of a relay: a stream that resets itself when it is dropped, and reads that hold no memory while they wait.
 
-use super::End;
-use super::tcp::VECTORS;
-use crate::bell::Bell;
+use super::RelayEnd;
+use super::tcp::MAX_IO_SLICES;
+use crate::wake_filter::WakeFilter;
 use bytes::Bytes;
 use causeway_transport::{
     FrameError, ReadError, ReadExactError, RecvStream, ResetError, SendStream, VarInt, WriteError,
@@ -16,20 +16,20 @@ use std::pin::pin;
 use std::task::{Context, Poll};
 
 /// How often a stream is read that nobody wants, to see whether it ends.
-const MOST_READS: usize = 256;
+const MAX_DISCARD_READS: usize = 256;
 /// Frames of another release that are skipped before the peer is given up.
-const SKIPPED: usize = 8;
+const MAX_SKIPPED_FRAMES: usize = 8;
 
 /// Both halves of a stream. Unless it [ended well](Stream::done), dropping it resets both: quinn would finish the sending half, and
 /// the peer would take what it got so far for all.
 #[derive(Debug)]
-pub(crate) struct Stream {
+pub(crate) struct RelayStream {
     send: SendStream,
     recv: RecvStream,
     ended: bool,
 }
 
-impl Stream {
+impl RelayStream {
     pub(crate) fn new((send, recv): (SendStream, RecvStream)) -> Self {
         Self { send, recv, ended: false }
     }
@@ -39,15 +39,15 @@ impl Stream {
     }
 
     /// What there is to read now, if there is anything. It is not read again.
-    pub(super) fn heard(&mut self) -> Option<Heard> {
+    pub(super) fn try_read(&mut self) -> Option<ChunksResult> {
         // dropping a read that waits loses nothing
         read_ready(&mut self.recv).now_or_never()
     }
 
     /// Whether the peer has given it up because it came to nothing.
-    pub(crate) async fn came_to_nothing(&mut self) -> bool {
+    pub(crate) async fn is_abandoned(&mut self) -> bool {
         let done = VarInt::from_u32(CloseCode::Done.code());
-        matches!(check(&mut self.send).await, Err(WriteError::Stopped(code)) if code == done)
+        matches!(check_writable(&mut self.send).await, Err(WriteError::Stopped(code)) if code == done)
     }
 
     /// Gives both halves up.
@@ -60,7 +60,7 @@ impl Stream {
     }
 
     /// Stops reading and sends what was written, after which nothing follows.
-    pub(crate) fn refuse(&mut self, code: CloseCode) {
+    pub(crate) fn stop_and_finish(&mut self, code: CloseCode) {
         let _ = self.recv.stop(VarInt::from_u32(code.code()));
         let _ = self.send.finish();
         self.ended = true;
@@ -69,7 +69,7 @@ impl Stream {
     /// Asks the peer to send nothing more, for `code`. `false` if it has said all, and would not hear of that.
     pub(super) fn stop_reading(&mut self, code: CloseCode) -> bool {
         // what was received and not read may have been its last; a window has fewer chunks than these reads take
-        let _ = (0..MOST_READS).take_while(|_| matches!(self.heard(), Some(Ok(Some(_))))).count();
+        let _ = (0..MAX_DISCARD_READS).take_while(|_| matches!(self.try_read(), Some(Ok(Some(_))))).count();
         self.recv.stop(VarInt::from_u32(code.code())).is_ok()
     }
 
@@ -81,7 +81,7 @@ impl Stream {
     }
 
     /// Waits until the peer has all that was written on a finished stream, or does not want it.
-    pub(super) async fn taken(&mut self) {
+    pub(super) async fn wait_acknowledged(&mut self) {
         // an error means that the connection is gone, and nothing is left to wait for
         let _ = self.send.stopped().await;
     }
@@ -90,11 +90,11 @@ impl Stream {
     /// overtake the last bytes.
     pub(crate) async fn done(mut self) {
         self.ended = true;
-        self.taken().await;
+        self.wait_acknowledged().await;
     }
 }
 
-impl Drop for Stream {
+impl Drop for RelayStream {
     fn drop(&mut self) {
         if !self.ended {
             self.abort(CloseCode::TcpReset);
@@ -103,14 +103,14 @@ impl Drop for Stream {
 }
 
 thread_local! {
-    static SCRATCH: RefCell<Vec<Bytes>> = RefCell::new(vec![Bytes::new(); VECTORS]);
+    static SCRATCH: RefCell<Vec<Bytes>> = RefCell::new(vec![Bytes::new(); MAX_IO_SLICES]);
 }
 
 /// The chunks that have arrived, at least one; `None` at the end.
-pub(super) type Heard = Result<Option<Vec<Bytes>>, ReadError>;
+pub(super) type ChunksResult = Result<Option<Vec<Bytes>>, ReadError>;
 
 /// The next of a stream. Cancel safe.
-pub(super) async fn read_ready(recv: &mut RecvStream) -> Heard {
+pub(super) async fn read_ready(recv: &mut RecvStream) -> ChunksResult {
     poll_fn(|cx| {
         SCRATCH.with_borrow_mut(|scratch| {
             // the future holds nothing but the two borrows: dropping it while it waits loses nothing
@@ -125,7 +125,7 @@ pub(super) async fn read_ready(recv: &mut RecvStream) -> Heard {
 
 /// What follows what was read.
 #[derive(Debug)]
-pub(super) enum Next {
+pub(super) enum AfterChunks {
     /// That is not known yet.
     Unknown,
     /// Nothing: the peer said all.
@@ -136,48 +136,48 @@ pub(super) enum Next {
 
 /// Reads a stream, and does not ask again what it knows.
 #[derive(Debug)]
-pub(super) struct Reader<'a> {
+pub(super) struct ChunkReader<'a> {
     recv: &'a mut RecvStream,
-    bell: Bell,
+    wake_filter: WakeFilter,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> ChunkReader<'a> {
     pub(super) fn new(recv: &'a mut RecvStream) -> Self {
-        Self { recv, bell: Bell::new() }
+        Self { recv, wake_filter: WakeFilter::new() }
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Heard> {
-        let Self { recv, bell } = self;
-        bell.poll(cx, |cx| pin!(read_ready(recv)).poll(cx))
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ChunksResult> {
+        let Self { recv, wake_filter } = self;
+        wake_filter.poll(cx, |cx| pin!(read_ready(recv)).poll(cx))
     }
 
     /// The next chunks. Cancel safe.
-    pub(super) async fn read(&mut self) -> Heard {
+    pub(super) async fn read(&mut self) -> ChunksResult {
         poll_fn(|cx| self.poll(cx)).await
     }
 
     /// What follows `chunks`, as far as it is known without waiting; more of them are added.
-    pub(super) async fn look(&mut self, chunks: &mut Vec<Bytes>) -> Next {
+    pub(super) async fn read_ahead(&mut self, chunks: &mut Vec<Bytes>) -> AfterChunks {
         poll_fn(|cx| {
             Poll::Ready(match self.poll(cx) {
-                Poll::Pending => Next::Unknown,
+                Poll::Pending => AfterChunks::Unknown,
                 Poll::Ready(Ok(Some(more))) => {
                     chunks.extend(more);
-                    Next::Unknown
+                    AfterChunks::Unknown
                 }
-                Poll::Ready(Ok(None)) => Next::End,
-                Poll::Ready(Err(error)) => Next::Failed(error),
+                Poll::Ready(Ok(None)) => AfterChunks::End,
+                Poll::Ready(Err(error)) => AfterChunks::Failed(error),
             })
         })
         .await
     }
 
     /// Resolves when the peer has reset the stream, or the connection is gone; never if all was read. Cancel safe.
-    pub(super) async fn ended(&mut self) -> End {
+    pub(super) async fn ended(&mut self) -> RelayEnd {
         // quinn wakes the last one only that asked of a stream
-        self.bell.ask_again();
+        self.wake_filter.force_next_poll();
         match self.recv.received_reset().await {
-            Ok(Some(code)) => End::Stream(code.into_inner()),
+            Ok(Some(code)) => RelayEnd::Stream(code.into_inner()),
             Err(ResetError::ConnectionLost(error)) => error.into(),
             Ok(None) | Err(_) => pending().await,
         }
@@ -185,7 +185,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Whether the peer still reads, without waiting.
-pub(super) async fn check(send: &mut SendStream) -> Result<(), WriteError> {
+pub(super) async fn check_writable(send: &mut SendStream) -> Result<(), WriteError> {
     poll_fn(|cx| match pin!(send.write_chunks(&mut [])).poll(cx) {
         Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
         // for want of room, or with nothing written
@@ -196,7 +196,7 @@ pub(super) async fn check(send: &mut SendStream) -> Result<(), WriteError> {
 
 /// Whether the peer asked for nothing more because its TCP side was reset, on a stream of which all was read.
 pub(super) async fn is_reset(send: &mut SendStream) -> bool {
-    let code = match check(send).await {
+    let code = match check_writable(send).await {
         Err(WriteError::Stopped(code)) => Some(code),
         // quinn forgets what it notes for this when the peer has all
         Err(WriteError::ClosedStream) => send.stopped().now_or_never().and_then(Result::ok).flatten(),
@@ -207,7 +207,7 @@ pub(super) async fn is_reset(send: &mut SendStream) -> bool {
 
 /// The next message, which with its header may have at most `most` bytes; nothing behind it is read. Not cancel safe.
 pub(crate) async fn read_frame<M: Message>(recv: &mut RecvStream, most: usize) -> Result<M, FrameError> {
-    for _ in 0..SKIPPED {
+    for _ in 0..MAX_SKIPPED_FRAMES {
         let mut head = [0; 4];
         read_exact(recv, &mut head).await?;
         let rest = u32::from_be_bytes(head);
@@ -240,9 +240,9 @@ mod tests {
     #[test]
     fn reads_may_move_between_threads() {
         // compiles: the scratch buffer is borrowed within a poll only
-        fn check(recv: &mut RecvStream) {
+        fn check_writable(recv: &mut RecvStream) {
             sendable(&read_ready(recv));
         }
-        let _ = check;
+        let _ = check_writable;
     }
 }

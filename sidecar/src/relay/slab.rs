@@ -10,11 +10,11 @@ use std::io::{self, ErrorKind};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-const SLAB: usize = 256 << 10;
+const SLAB_SIZE: usize = 256 << 10;
 /// A read always has at least this much room.
-const ROOM: usize = 64 << 10;
+const MIN_READ_CAPACITY: usize = 64 << 10;
 /// Reads up to this size are copied.
-const COPIED: usize = 4 << 10;
+const MAX_COPIED_BYTES: usize = 4 << 10;
 
 thread_local! {
     static BUFFER: RefCell<BytesMut> = RefCell::new(BytesMut::new());
@@ -25,12 +25,12 @@ thread_local! {
 /// end of the connection is never cleared.
 fn read(tcp: &TcpStream, slab: &mut BytesMut, most: usize) -> io::Result<usize> {
     let mut slab = slab.limit(most);
-    let room = slab.chunk_mut().len();
+    let capacity = slab.chunk_mut().len();
     let mut result = Err(ErrorKind::WouldBlock.into());
     let cleared: io::Result<()> = tcp.try_io(Interest::READABLE, || {
         result = tcp.try_read_buf(&mut slab);
         match &result {
-            Ok(count) if (1..room).contains(count) => Err(ErrorKind::WouldBlock.into()),
+            Ok(count) if (1..capacity).contains(count) => Err(ErrorKind::WouldBlock.into()),
             _ => Ok(()),
         }
     });
@@ -42,11 +42,11 @@ fn read(tcp: &TcpStream, slab: &mut BytesMut, most: usize) -> io::Result<usize> 
 /// What `tcp` has to read now, at most `most` bytes; empty at its end.
 pub(super) fn try_read(tcp: &TcpStream, most: usize) -> io::Result<Bytes> {
     BUFFER.with_borrow_mut(|slab| {
-        if slab.capacity() < ROOM && !slab.try_reclaim(SLAB) {
-            *slab = BytesMut::with_capacity(SLAB);
+        if slab.capacity() < MIN_READ_CAPACITY && !slab.try_reclaim(SLAB_SIZE) {
+            *slab = BytesMut::with_capacity(SLAB_SIZE);
         }
         let count = read(tcp, slab, most)?;
-        if count > COPIED {
+        if count > MAX_COPIED_BYTES {
             return Ok(slab.split().freeze());
         }
         let copy = Bytes::copy_from_slice(slab);

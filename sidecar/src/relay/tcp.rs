@@ -1,6 +1,6 @@
 //! The TCP side of a relay.
 
-use super::{SHORT, slab};
+use super::{SMALL_MESSAGE_BYTES, slab};
 use bytes::{Buf, Bytes};
 use libc::MSG_MORE;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -13,26 +13,26 @@ use tokio::net::TcpStream;
 use tokio::time::sleep;
 
 /// How many chunks go into one `writev`.
-pub(super) const VECTORS: usize = 64;
+pub(super) const MAX_IO_SLICES: usize = 64;
 
 /// How often it is seen at least whether all that was written has been sent.
-const MOST_PAUSE: Duration = Duration::from_millis(50);
+const MAX_FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The next bytes, empty at the end. Cancel safe, and holds no memory while it waits.
 pub(super) async fn read(tcp: &TcpStream) -> io::Result<Bytes> {
-    read_most(tcp, usize::MAX).await
+    read_up_to(tcp, usize::MAX).await
 }
 
 /// [`read`] of at most `most` bytes.
-pub(crate) async fn read_most(tcp: &TcpStream, most: usize) -> io::Result<Bytes> {
+pub(crate) async fn read_up_to(tcp: &TcpStream, most: usize) -> io::Result<Bytes> {
     let read = loop {
         tcp.readable().await?;
         match slab::try_read(tcp, most) {
-            Err(error) if again(&error) => {}
+            Err(error) if should_retry(&error) => {}
             result => break result?,
         }
     };
-    if (1..=SHORT).contains(&read.len()) {
+    if (1..=SMALL_MESSAGE_BYTES).contains(&read.len()) {
         // an application that writes a message in parts has its system hold the next one back until this is acknowledged, which would take
         // another 40 ms
         let _ = tcp.set_quickack(true);
@@ -42,33 +42,33 @@ pub(crate) async fn read_most(tcp: &TcpStream, most: usize) -> io::Result<Bytes>
 
 /// What comes after what is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum More {
+pub(super) enum WriteHint {
     /// Nobody knows: it is sent at once.
-    Perhaps,
+    SendNow,
     /// [`finish`] follows without delay, and shall share the last segment.
-    No,
+    FinFollows,
 }
 
 /// Writes all of `chunks`, which are empty afterwards. The first attempt does not ask whether there is room: mostly there is, and of a
 /// new connection nobody has said so yet.
-pub(super) async fn write_all(tcp: &TcpStream, chunks: &mut [Bytes], more: More) -> io::Result<()> {
-    let (mut rest, mut asked) = (chunks, false);
+pub(super) async fn write_all(tcp: &TcpStream, chunks: &mut [Bytes], hint: WriteHint) -> io::Result<()> {
+    let (mut rest, mut waited) = (chunks, false);
     loop {
         let done = rest.iter().take_while(|chunk| chunk.is_empty()).count();
         rest = &mut rest[done..];
         if rest.is_empty() {
             return Ok(());
         }
-        let written = if asked {
-            tcp.try_io(Interest::WRITABLE, || write(tcp, rest, more))
+        let written = if waited {
+            tcp.try_io(Interest::WRITABLE, || write(tcp, rest, hint))
         } else {
-            write(tcp, rest, more)
+            write(tcp, rest, hint)
         };
         match written {
             Ok(0) => return Err(ErrorKind::WriteZero.into()),
             Ok(count) => advance(rest, count),
-            Err(error) if again(&error) => {
-                asked = true;
+            Err(error) if should_retry(&error) => {
+                waited = true;
                 tcp.writable().await?;
             }
             Err(error) => return Err(error),
@@ -76,14 +76,14 @@ pub(super) async fn write_all(tcp: &TcpStream, chunks: &mut [Bytes], more: More)
     }
 }
 
-fn write(tcp: &TcpStream, chunks: &[Bytes], more: More) -> io::Result<usize> {
-    let mut slices = [IoSlice::new(&[]); VECTORS];
+fn write(tcp: &TcpStream, chunks: &[Bytes], hint: WriteHint) -> io::Result<usize> {
+    let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
     let mut count = 0;
     for (slice, chunk) in slices.iter_mut().zip(chunks) {
         *slice = IoSlice::new(chunk);
         count += 1;
     }
-    let flags = if more == More::No { MSG_MORE } else { 0 };
+    let flags = if hint == WriteHint::FinFollows { MSG_MORE } else { 0 };
     SockRef::from(tcp).send_vectored_with_flags(&slices[..count], flags)
 }
 
@@ -103,28 +103,28 @@ fn advance(chunks: &mut [Bytes], mut count: usize) {
     }
 }
 
-fn again(error: &io::Error) -> bool {
+fn should_retry(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
 }
 
 /// Resolves when the system has sent all that was written, or the connection is gone.
-pub(super) async fn sent(tcp: &TcpStream) {
+pub(super) async fn wait_flushed(tcp: &TcpStream) {
     // then the socket has room only when nothing is left
     if SockRef::from(tcp).set_tcp_notsent_lowat(1).is_err() {
         return;
     }
     let mut pause = Duration::from_millis(1);
-    while !has_room(tcp) {
+    while !is_writable(tcp) {
         sleep(pause).await;
-        pause = (pause * 2).min(MOST_PAUSE);
+        pause = (pause * 2).min(MAX_FLUSH_POLL_INTERVAL);
     }
 }
 
 /// Whether `tcp` can be written to or has failed. The runtime would not tell: it asks the system only after a write that found no room.
-fn has_room(tcp: &TcpStream) -> bool {
-    let mut asked = [PollFd::new(tcp, PollFlags::OUT)];
+fn is_writable(tcp: &TcpStream) -> bool {
+    let mut fds = [PollFd::new(tcp, PollFlags::OUT)];
     // an error leaves nothing to wait for
-    poll(&mut asked, Some(&Timespec::default())).map_or(true, |ready| ready > 0)
+    poll(&mut fds, Some(&Timespec::default())).map_or(true, |ready| ready > 0)
 }
 
 /// Says that nothing follows.
@@ -158,9 +158,9 @@ mod tests {
             far.try_write(b"head").unwrap();
             far.try_write(b"body").unwrap();
             let mut answer = read(&near).await.unwrap().to_vec();
-            let mut asked = [PollFd::new(&near, PollFlags::IN)];
-            let more = poll(&mut asked, Some(&Timespec::default())).unwrap() > 0;
-            at_once += usize::from(more || answer.len() == 8);
+            let mut fds = [PollFd::new(&near, PollFlags::IN)];
+            let hint = poll(&mut fds, Some(&Timespec::default())).unwrap() > 0;
+            at_once += usize::from(hint || answer.len() == 8);
             while answer.len() < 8 {
                 answer.extend(read(&near).await.unwrap());
             }

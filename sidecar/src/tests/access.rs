@@ -32,7 +32,7 @@ fn believing(pair: &Pair, jwt: &Value, mode: &str, rules: &Value) {
     let policy = json!({ "service": "pay.shop", "mode": mode, "jwt": jwt, "rules": rules });
     let policy: Arc<AccessPolicy> = Arc::new(serde_json::from_value(policy).unwrap());
     let name = "callers.shop".parse().unwrap();
-    let rules = AccessRules::of_service(&service, [(&name, &policy)], Arc::default());
+    let rules = AccessRules::for_service(&service, [(&name, &policy)], Arc::default());
     let served = BTreeMap::from([(service.clone(), vec!["80/http".parse().unwrap()].try_into().unwrap())]);
     let own = pair.cluster.facts.trust_domain.clone();
     let policy = InboundPolicy::new(own, served, BTreeMap::new(), BTreeMap::from([(service, rules)]));
@@ -314,7 +314,7 @@ async fn a_request_goes_on_when_its_token_expires_and_ends_when_nobody_believes_
     believing(&pair, &json!([ann.named()]), "enforce", &allowed(&json!(["a", "b"])));
     // clocks may differ: it is valid for that much longer
     let over = unix_now() + 5;
-    let token = |group: &str| ann.token(over - causeway_token::LEEWAY_SECS, &json!({ "groups": group }));
+    let token = |group: &str| ann.token(over - causeway_jwt::LEEWAY_SECS, &json!({ "groups": group }));
     let (a, b) = (format!("Bearer {}", token("a")), format!("Bearer {}", token("b")));
     let mut cut = Talk::authorized(&pair, "/", &a).await;
     let mut kept = Talk::authorized(&pair, "/", &b).await;

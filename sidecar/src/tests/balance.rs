@@ -1,7 +1,7 @@
 //! Which endpoint connections go to: evenly, past what fails, and past a cluster that is silent.
 
 use super::mesh::{Cluster, Forwarder, Node, SOON, Setup, WINDOW, ask, echo, until};
-use crate::choose::Target;
+use crate::candidates::PeerTarget;
 use causeway_model::{Health, WorkloadId};
 use causeway_wire::view::{EndpointView, Offer};
 use socket2::{Domain, Socket, Type};
@@ -82,7 +82,8 @@ async fn connected(many: &Many, place: usize, instances: std::ops::Range<u64>) {
     assert!(whose(many.listen).await.is_some());
     let cluster = many.clusters[place].facts.id;
     until("connections to all", || {
-        let mut targets = instances.clone().map(|instance| Target::Endpoint(cluster, WorkloadId(instance)));
+        let mut targets =
+            instances.clone().map(|instance| PeerTarget::Endpoint(cluster, WorkloadId(instance)));
         targets.all(|target| many.client.pool.up(target).is_some())
     })
     .await;
@@ -253,7 +254,7 @@ async fn a_cluster_that_is_cut_off_is_left_for_another_and_ejects_nobody() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_that_lasts_is_known_to_be_bulk_before_its_end() {
     let many = many(&[0], &[echo(b"").await]).await;
-    let target = Target::Endpoint(many.clusters[0].facts.id, WorkloadId(10));
+    let target = PeerTarget::Endpoint(many.clusters[0].facts.id, WorkloadId(10));
     let (mut read, mut write) = TcpStream::connect(many.listen).await.unwrap().into_split();
     let reads = tokio::spawn(async move { tokio::io::copy(&mut read, &mut tokio::io::sink()).await });
     for _ in 0..32 {
@@ -277,7 +278,7 @@ async fn a_connection_that_lasts_is_known_to_be_bulk_before_its_end() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bulk_gets_a_connection_of_its_own_that_takes_no_ones_place() {
     let many = many(&[0], &[echo(b"").await]).await;
-    let target = Target::Endpoint(many.clusters[0].facts.id, WorkloadId(10));
+    let target = PeerTarget::Endpoint(many.clusters[0].facts.id, WorkloadId(10));
     assert_eq!(ask(many.listen, b"small").await.unwrap(), b"small");
     assert_eq!(many.client.endpoint.open_connections(), 1);
     let much = vec![7; 8 << 20];

@@ -1,8 +1,8 @@
 //! Live connections when whom a sidecar believes changes.
 
 use super::mesh::{Cluster, Forwarder, Node, Pair, SOON, Setup, WINDOW, application, ask, echo, pair};
-use crate::access::Direction::{Inbound, Outbound};
-use crate::choose::Target;
+use crate::access_log::TrafficDirection::{Inbound, Outbound};
+use crate::candidates::PeerTarget;
 use causeway_identity::{ClusterCa, TrustBundle};
 use causeway_model::WorkloadId;
 use causeway_transport::close_reason_text;
@@ -33,8 +33,8 @@ async fn still_carries(client: &mut TcpStream, server: &mut TcpStream) {
     timeout(SOON, server.read_exact(&mut [0])).await.unwrap().unwrap();
 }
 
-fn target(pair: &Pair) -> Target {
-    Target::Endpoint(pair.cluster.facts.id, WorkloadId(2))
+fn target(pair: &Pair) -> PeerTarget {
+    PeerTarget::Endpoint(pair.cluster.facts.id, WorkloadId(2))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -98,8 +98,8 @@ async fn a_root_that_is_dropped_ends_no_connection() {
     for node in [&pair.client, &pair.server] {
         node.bundles().set(next.clone()).unwrap();
     }
-    pair.server.trust().judge_all();
-    pair.client.trust().judge_all();
+    pair.server.trust().evaluate_all();
+    pair.client.trust().evaluate_all();
     still_carries(&mut client, &mut server).await;
     assert!(pair.client.pool.up(target(&pair)).is_some());
 }
@@ -151,10 +151,10 @@ async fn a_link_that_is_removed_ends_its_connections_on_either_side() {
 async fn whoever_is_gone_is_not_watched_any_more() {
     let pair = pair(echo(b"").await).await;
     assert_eq!(ask(pair.listen, b"hello").await.unwrap(), b"hello");
-    assert_eq!((pair.client.trust().watched(), pair.server.trust().watched()), (1, 1));
+    assert_eq!((pair.client.trust().guard(), pair.server.trust().guard()), (1, 1));
     pair.client.vanish();
     super::mesh::until("nobody is watched", || {
-        pair.client.trust().watched() + pair.server.trust().watched() == 0
+        pair.client.trust().guard() + pair.server.trust().guard() == 0
     })
     .await;
 }

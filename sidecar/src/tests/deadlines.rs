@@ -3,7 +3,7 @@
 use super::mesh::{SOON, application, until};
 use super::requests::{Body, all, get, http_pair, one, text};
 use super::routes::{ask, outcome, rules, scripted, with};
-use causeway_policy::route::{DEADLINE, TIME_LEFT};
+use causeway_policy::route::{DEADLINE_HEADER, TIMEOUT_HEADER};
 use causeway_runtime::clock::unix_now_ms;
 use http::{HeaderMap, Request, Response};
 use hyper::body::Incoming;
@@ -57,7 +57,7 @@ async fn an_application_is_told_how_long_its_caller_waits() {
         };
         assert_eq!(outcome(&mut sender, request).await.0, 200);
         let (fields, now) = (seen.lock().unwrap().clone(), unix_now_ms());
-        let told = (millis(&fields, &TIME_LEFT), millis(&fields, &DEADLINE));
+        let told = (millis(&fields, &TIMEOUT_HEADER), millis(&fields, &DEADLINE_HEADER));
         match most {
             Some(most) => {
                 let (left, at) = (told.0.unwrap(), told.1.unwrap());
@@ -163,7 +163,7 @@ async fn chain(next: Arc<Mutex<Option<SocketAddr>>>, seen: Arc<Mutex<Vec<HeaderM
                     }
                     tokio::time::sleep(WORK).await;
                     let mut second: Request<Body> = get("/second");
-                    for name in [TIME_LEFT, DEADLINE] {
+                    for name in [TIMEOUT_HEADER, DEADLINE_HEADER] {
                         let copied = request.headers().get(&name).cloned();
                         second.headers_mut().extend(copied.map(|value| (name, value)));
                     }
@@ -196,7 +196,7 @@ async fn the_next_hop_has_no_longer_than_the_first_caller_waits() {
     assert!(began.elapsed() >= Duration::from_secs(4));
     let seen = seen.lock().unwrap();
     let [first, second] = &seen[..] else { panic!("{seen:?}") };
-    let left = [first, second].map(|fields| millis(fields, &TIME_LEFT).unwrap());
+    let left = [first, second].map(|fields| millis(fields, &TIMEOUT_HEADER).unwrap());
     // however long the first request was on its way, the second had what it left
     assert!(left[0] <= 4_000 && left[1] <= left[0] - 500, "{left:?}");
 }

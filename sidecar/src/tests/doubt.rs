@@ -1,9 +1,9 @@
 //! Connections that nothing is heard of although the gateways answer.
 
 use super::mesh::{Pair, SOON, ask, echo, pair, until};
-use crate::access::Direction::{Inbound, Outbound};
-use crate::choose::Target;
-use crate::peer::Peer;
+use crate::access_log::TrafficDirection::{Inbound, Outbound};
+use crate::candidates::PeerTarget;
+use crate::peer::PeerConnection;
 use causeway_model::WorkloadId;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,11 +11,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-fn target(pair: &Pair) -> Target {
-    Target::Endpoint(pair.cluster.facts.id, WorkloadId(2))
+fn target(pair: &Pair) -> PeerTarget {
+    PeerTarget::Endpoint(pair.cluster.facts.id, WorkloadId(2))
 }
 
-fn up(pair: &Pair) -> Option<Arc<Peer>> {
+fn up(pair: &Pair) -> Option<Arc<PeerConnection>> {
     pair.client.pool.up(target(pair))
 }
 

@@ -135,5 +135,5 @@ async fn an_application_with_too_many_hints_is_answered_for_all_that() {
         hints += 1;
     };
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-    assert_eq!(hints, causeway_http::MAX_EARLY);
+    assert_eq!(hints, causeway_http::MAX_INTERIM);
 }

@@ -1,12 +1,12 @@
 //! What the end of one side means on the other.
 
 use super::mesh::{Pair, SOON, application, ask, pair, until};
-use crate::access::Access;
-use crate::access::Direction::{Inbound, Outbound};
-use crate::choose::Target;
+use crate::access_log::AccessLogEntry;
+use crate::access_log::TrafficDirection::{Inbound, Outbound};
+use crate::candidates::PeerTarget;
 use crate::metrics::SidecarMetrics;
-use crate::peer::Peer;
-use crate::relay::{Begun, End, Stream, relay};
+use crate::peer::PeerConnection;
+use crate::relay::{RelayEnd, RelayPrelude, RelayStream, relay};
 use causeway_model::WorkloadId;
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -297,11 +297,11 @@ async fn who_has_not_heard_of_the_drain_is_served_until_it_closes() {
 }
 
 /// A stream on which nothing was said, to the server of `pair`, which is connected.
-async fn opened(pair: &Pair) -> (Arc<Peer>, Stream) {
-    let target = Target::Endpoint(pair.cluster.facts.id, WorkloadId(2));
+async fn opened(pair: &Pair) -> (Arc<PeerConnection>, RelayStream) {
+    let target = PeerTarget::Endpoint(pair.cluster.facts.id, WorkloadId(2));
     let peer = pair.client.pool.up(target).unwrap();
     let halves = peer.connection.open_bi().await.unwrap();
-    (peer, Stream::new(halves))
+    (peer, RelayStream::new(halves))
 }
 
 #[tokio::test]
@@ -316,12 +316,15 @@ async fn what_may_wait_goes_with_the_first_word_or_soon_without_one() {
         let (peer, mut stream) = opened(&pair).await;
         let tcp = TcpStream::connect(addr).await.unwrap();
         let (mut server, _) = listener.accept().await.unwrap();
-        let access = Access::begin(Outbound, &metrics, pair.client.drain().guard());
+        let access = AccessLogEntry::for_connection(Outbound, &metrics, pair.client.drain().guard());
         let sent = || peer.connection.stats().frame_tx.stream;
         let before = sent();
         // the peer takes it for the beginning of a header, and waits for more
-        let begun =
-            Begun { rest: vec![100u32.to_be_bytes().to_vec().into()], waits: true, ..Begun::default() };
+        let begun = RelayPrelude {
+            rest: vec![100u32.to_be_bytes().to_vec().into()],
+            may_delay: true,
+            ..RelayPrelude::default()
+        };
         let relayed = relay(&tcp, &mut stream, Some(Box::new(begun)), (&access.meter, &peer.readers), SOON);
         let word = async {
             // the connection has its turn before
@@ -349,7 +352,7 @@ async fn a_connection_that_carries_nothing_is_reset_in_time() {
     let mut client = TcpStream::connect(addr).await.unwrap();
     let (tcp, _) = listener.accept().await.unwrap();
     let metrics = SidecarMetrics::new();
-    let access = Access::begin(Outbound, &metrics, pair.client.drain().guard());
+    let access = AccessLogEntry::for_connection(Outbound, &metrics, pair.client.drain().guard());
     let busy = async {
         // what is said in time puts it off
         for _ in 0..3 {
@@ -360,7 +363,7 @@ async fn a_connection_that_carries_nothing_is_reset_in_time() {
     };
     let relayed = relay(&tcp, &mut stream, None, (&access.meter, &peer.readers), LIMIT);
     let (end, last) = timeout(SOON, async { tokio::join!(relayed, busy) }).await.unwrap();
-    assert_eq!((end, end.reason()), (End::Idle, "idle-timeout"));
+    assert_eq!((end, end.reason()), (RelayEnd::Idle, "idle-timeout"));
     assert!(last.elapsed() + Duration::from_millis(20) >= LIMIT, "{:?}", last.elapsed());
     drop(tcp);
     is_reset(&mut client).await;

@@ -3,7 +3,7 @@
 use super::mesh::{SOON, WINDOW, ask, pair, pair_limited, until};
 use super::requests::{all, get, http_pair, one, web};
 use super::speech::declare;
-use crate::access::Direction;
+use crate::access_log::TrafficDirection;
 use http::StatusCode;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -84,10 +84,10 @@ async fn what_cannot_be_read_leaves_a_record() {
     tcp.write_all(&[b"GET / HTTP/1.1\r\nhost: a\r\n\r\n", &bad[..]].concat()).await.unwrap();
     let answer = rest(&mut tcp).await;
     assert!(answer.contains("HTTP/1.1 200 OK") && answer.contains("HTTP/1.1 400 Bad Request"), "{answer}");
-    pair.client.ended(Direction::Outbound, "bad-request", 1).await;
+    pair.client.ended(TrafficDirection::Outbound, "bad-request", 1).await;
 
     declare(&pair, "80/http", &[2]);
     let answer = ask(pair.listen, bad).await.unwrap();
     assert!(answer.starts_with(b"HTTP/1.1 400 Bad Request"), "{}", answer.escape_ascii());
-    pair.client.ended(Direction::Outbound, "bad-request", 2).await;
+    pair.client.ended(TrafficDirection::Outbound, "bad-request", 2).await;
 }

@@ -1,7 +1,7 @@
 //! What a sidecar takes on at most, and what whoever comes then is told.
 
 use super::mesh::{SOON, ask, echo, pair, until};
-use crate::access::Direction::{Inbound, Outbound};
+use crate::access_log::TrafficDirection::{Inbound, Outbound};
 use crate::hello;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -101,7 +101,7 @@ async fn the_answer_to_a_hello_comes_with_room_for_streams() {
     // both are of one cluster, so that either's hello does for the other
     let (said, heard) = tokio::join!(
         hello::initiate(&client, member.hello(member.cluster)),
-        hello::answer(&server, &domain, member, room),
+        hello::respond(&server, &domain, member, room),
     );
     said.unwrap();
     heard.unwrap();

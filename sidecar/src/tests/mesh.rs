@@ -6,33 +6,33 @@ mod forwarder;
 pub(super) use cluster::Cluster;
 pub(super) use forwarder::Forwarder;
 
-use crate::access::Direction;
-use crate::balance::Balances;
-use crate::captured::{Entrance, Outside};
-use crate::choose::{Chooser, Target};
+use crate::access_log::TrafficDirection;
+use crate::candidates::{CandidateSelector, PeerTarget};
 use crate::config::{SidecarConfig, SidecarOptions};
-use crate::descriptors::Descriptors;
-use crate::direct::Directs;
-use crate::http::{EndUsers, speech};
-use crate::inbound::{Callers, Delivery, Inbound};
-use crate::membership::{Discovery, Membership};
+use crate::descriptors::DescriptorBudget;
+use crate::direct_paths::DirectPaths;
+use crate::http_proxy::{EndUserVerifier, protocol_detection};
+use crate::inbound::{AppConnector, IdentityCounts, InboundProxy};
+use crate::intercept::{OutboundAdmission, OutsidePolicy};
+use crate::load_balancing::LoadBalancers;
+use crate::membership::{InstanceDiscovery, MeshMembership};
 use crate::metrics::SidecarMetrics;
-use crate::names::Subscribed;
-use crate::outbound::{Connector, Outbound, Pool, Route};
-use crate::peer::Spare;
-use crate::routing::{ClientLimits, Routing};
-use crate::trust::Trust;
-use crate::udp::{self, FlowLimits, FlowSource, Flows, Routes};
+use crate::names::SubscribedService;
+use crate::outbound::{OutboundProxy, OutboundRoute, PeerConnector, PeerPool};
+use crate::peer::SpareWindows;
+use crate::routing::{ClientRateLimits, OutboundRouting};
+use crate::trust::TrustMonitor;
+use crate::udp::{self, FlowLimits, FlowRoutes, FlowSource, UdpListener};
 use causeway_identity::{BundleStore, ClientAuth, ServerRule, Svid, client_config, server_config};
-use causeway_issuers::{Pace, Publishers, ServerTrust};
+use causeway_jwks::{JwksClient, JwksRefreshConfig, ServerTrust};
 use causeway_model::{
     ClusterId, DryRunRefusal, Epoch, NodeId, PortKey, PortSet, ServiceName, TrustDomain, VipName, WorkloadId,
 };
 use causeway_policy::{AccessRules, InboundPolicy};
 use causeway_runtime::{Drain, DrainTrigger, Metrics, Tasks, bind_tcp};
 use causeway_transport::{
-    Attachment, Connection, ConnectionKind, Destination, GatewayTarget, Overlay, OverlayEndpoint,
-    TransportSettings,
+    Connection, ConnectionKind, Overlay, OverlayAttachment, OverlayDestination, OverlayEndpoint,
+    OverlayGateway, TransportSettings,
 };
 use causeway_wire::probe::workload_key;
 use causeway_wire::view::{Offer, ServiceView};
@@ -97,7 +97,7 @@ impl Gone {
     }
 }
 
-impl Discovery for Gone {
+impl InstanceDiscovery for Gone {
     fn gone(&self, cluster: ClusterId, instance: WorkloadId) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         Box::pin(self.token(cluster, instance).cancelled_owned())
     }
@@ -113,12 +113,12 @@ pub(super) struct Node {
     pub(super) gone: Arc<Gone>,
     pub(super) exports: watch::Sender<Arc<InboundPolicy>>,
     pub(super) view: watch::Sender<Option<Arc<ServiceView>>>,
-    pub(super) routes: watch::Sender<Arc<causeway_client::Routes>>,
+    pub(super) routes: watch::Sender<Arc<causeway_control::RouteCache>>,
     others: Others,
     pub(super) trigger: DrainTrigger,
-    pub(super) pool: Pool,
-    outbound: Arc<Outbound>,
-    inbound: Arc<Inbound>,
+    pub(super) pool: PeerPool,
+    outbound: Arc<OutboundProxy>,
+    inbound: Arc<InboundProxy>,
     accepting: JoinHandle<()>,
     text: Metrics,
     own: TrustDomain,
@@ -157,14 +157,14 @@ impl Setup<'_> {
 
     async fn overlay(&self, tasks: &Tasks) -> Overlay {
         let overlay = Overlay::bind("127.0.0.1:0".parse().unwrap(), &TransportSettings::default()).unwrap();
-        overlay.attach(Attachment {
+        overlay.attach(OverlayAttachment {
             cluster: self.cluster.facts.id,
             workload: WorkloadId(self.instance),
             cid_keys: self.cluster.keys(),
             probe_key: workload_key(&PROBE_SECRET, WorkloadId(self.instance)),
             probe_epoch_bits: 1,
         });
-        overlay.set_gateways(vec![GatewayTarget { node: NodeId(1), addrs: vec![self.forwarder.addr] }]);
+        overlay.set_gateways(vec![OverlayGateway { node: NodeId(1), addrs: vec![self.forwarder.addr] }]);
         tasks.spawn("prober", overlay.run_prober(tasks.token()));
         overlay
     }
@@ -187,15 +187,15 @@ impl Setup<'_> {
         let transport = TransportSettings { stream_receive_window, max_streams, ..config.transport.clone() };
         let endpoint = OverlayEndpoint::new(&overlay, Some(tls), &transport).unwrap();
         let (gone, instance) = (Arc::new(Gone::default()), WorkloadId(self.instance));
-        let membership = Arc::new(Membership {
+        let membership = Arc::new(MeshMembership {
             cluster: self.cluster.facts.id,
             trust_domain: self.cluster.facts.trust_domain.clone(),
             instance,
-            direct: self.direct.then(|| overlay.local_addr()).into_iter().collect(),
+            direct_addrs: self.direct.then(|| overlay.local_addr()).into_iter().collect(),
             svid: svid.clone(),
-            trust: Trust::new(bundles.clone(), svid.clone()),
+            trust: TrustMonitor::new(bundles.clone(), svid.clone()),
             bundles,
-            directs: Directs::new(instance, overlay.clone()),
+            direct_paths: DirectPaths::new(instance, overlay.clone()),
             discovery: Arc::clone(&gone) as _,
         });
         tasks.spawn_critical("trust", membership.trust.clone().run(tasks.token()));
@@ -205,64 +205,68 @@ impl Setup<'_> {
         let policy = InboundPolicy::new(own.clone(), config.services(), BTreeMap::new(), open);
         let (exports, policy) = watch::channel(Arc::new(policy));
         let permits = || Arc::new(Semaphore::new(10_000));
-        let spare = Spare::new(&transport);
+        let spare_windows = SpareWindows::new(&transport);
         let trust = ServerTrust { ca_file: None, setting: "issuer-ca-file" };
-        let publishers = Publishers::new(trust, Pace::default(), &metrics.keys, &tasks);
+        let publishers = JwksClient::new(trust, JwksRefreshConfig::default(), &metrics.keys, &tasks);
         let routes = watch::Sender::default();
-        let inbound = Arc::new(Inbound {
+        let inbound = Arc::new(InboundProxy {
             membership: Arc::clone(&membership),
             policy,
-            end_users: EndUsers::new(publishers),
-            clients: ClientLimits::new(routes.subscribe()),
-            delivery: Delivery::new(&config),
+            end_users: EndUserVerifier::new(publishers),
+            clients: ClientRateLimits::new(routes.subscribe()),
+            delivery: AppConnector::new(&config),
             limits: config.limits.clone(),
             transport,
-            spare: spare.clone(),
+            spare_windows: spare_windows.clone(),
             metrics: metrics.clone(),
             drain: drain.clone(),
             tasks: tasks.clone(),
             peers: permits(),
-            callers: Callers::default(),
+            identity_counts: IdentityCounts::default(),
             streams: permits(),
             flows: FlowLimits::new(&config.limits),
-            descriptors: Descriptors::new(1_000_000, 0),
+            descriptors: DescriptorBudget::new(1_000_000, 0),
         });
         let accepting = tokio::spawn(Arc::clone(&inbound).accept(endpoint.clone()));
-        let connector = Connector {
+        let connector = PeerConnector {
             endpoint: endpoint.clone(),
             membership,
             metrics: metrics.clone(),
             tasks: tasks.clone(),
             timeout: config.limits.connect_timeout.get(),
             keep_alive: config.transport.keep_alive,
-            spare,
+            spare_windows,
         };
         let counts = metrics.balance().clone();
         let (balance, cluster) = (config.balance.clone(), self.cluster.facts.id);
-        let balances = Arc::new(Balances::new(balance, cluster, counts, overlay.any_alive(), 0.5));
-        let pool = Pool::new(connector, Arc::clone(&balances));
+        let balancers = Arc::new(LoadBalancers::new(balance, cluster, counts, overlay.any_alive(), 0.5));
+        let pool = PeerPool::new(connector, Arc::clone(&balancers));
         let others = Others::default();
         let (told, known) = (Arc::clone(&others), routes.subscribe());
         let subscribe = move |name: &VipName| {
             let view = told.lock().unwrap().entry(name.clone()).or_default().subscribe();
-            Subscribed { view, guard: Box::new(()) }
+            SubscribedService { view, guard: Box::new(()) }
         };
-        let routing = Arc::new(Routing::new(known, Box::new(subscribe)));
-        let outbound = Arc::new(Outbound {
+        let routing = Arc::new(OutboundRouting::new(known, Box::new(subscribe)));
+        let outbound = Arc::new(OutboundProxy {
             pool: pool.clone(),
-            balances,
+            balancers,
             routing,
-            chooser: Chooser { own: instance, locality: self.cluster.facts.locality.clone(), most: 8 },
+            selector: CandidateSelector {
+                instance: instance,
+                locality: self.cluster.facts.locality.clone(),
+                subset_size: 8,
+            },
             svid,
-            entrance: Entrance {
+            admission: OutboundAdmission {
                 limits: config.limits.clone(),
                 metrics,
                 drain,
                 permits: permits(),
-                descriptors: Descriptors::new(1_000_000, 0),
-                cut: tasks.token(),
+                descriptors: DescriptorBudget::new(1_000_000, 0),
+                force_close: tasks.token(),
             },
-            gateways: overlay.any_alive(),
+            gateway_alive: overlay.any_alive(),
             flows: FlowLimits::new(&config.limits),
         });
         let mut alive = overlay.any_alive();
@@ -301,13 +305,13 @@ impl Node {
 
     /// As if connections of a direction had taken all descriptors, while what is returned lives.
     pub(super) fn fill_descriptors(&self, outbound: bool) -> OwnedSemaphorePermit {
-        let of = if outbound { &self.outbound.entrance.descriptors } else { &self.inbound.descriptors };
+        let of = if outbound { &self.outbound.admission.descriptors } else { &self.inbound.descriptors };
         of.take_all()
     }
 
     /// How many descriptors are left for connections out of the workload.
     pub(super) fn descriptors_left(&self) -> usize {
-        self.outbound.entrance.descriptors.left()
+        self.outbound.admission.descriptors.left()
     }
 
     /// A connection of the application that was captured on its way to `original`, outside the mesh.
@@ -315,10 +319,10 @@ impl Node {
         let (listener, addr) = application().await;
         let (client, accepted) = tokio::join!(TcpStream::connect(addr), listener.accept());
         let (outbound, (tcp, from)) = (Arc::clone(&self.outbound), accepted.unwrap());
-        let entrance = outbound.entrance.clone();
+        let entrance = outbound.admission.clone();
         self.tasks.spawn("captured", async move {
-            let taken = entrance.take(tcp, from, None, None).unwrap();
-            Outside::Pass.carry(&entrance, taken, original).await;
+            let taken = entrance.admit(tcp, from, None, None).unwrap();
+            OutsidePolicy::Pass.proxy(&entrance, taken, original).await;
         });
         client.unwrap()
     }
@@ -335,7 +339,7 @@ impl Node {
     }
 
     /// What it is from now on without: whoever connects is the test's to accept.
-    pub(super) async fn stop_accepting(&mut self) -> &Inbound {
+    pub(super) async fn stop_accepting(&mut self) -> &InboundProxy {
         self.accepting.abort();
         assert!((&mut self.accepting).await.is_err(), "it was accepting");
         &self.inbound
@@ -346,7 +350,7 @@ impl Node {
         let rule = ServerRule::OneOf([cluster.id("pay")].into());
         let bundles = &self.inbound.membership.bundles;
         let tls = client_config(rule, bundles, Some(&self.outbound.svid), alpn::DATA).unwrap();
-        let to = Destination::Workload(cluster.endpoint(server).cid);
+        let to = OverlayDestination::Workload(cluster.endpoint(server).cid);
         let connecting = self.endpoint.connect(to, tls, "sidecar.mesh", ConnectionKind::Data).unwrap();
         tokio::time::timeout(SOON, connecting).await.unwrap().unwrap()
     }
@@ -355,17 +359,18 @@ impl Node {
     pub(super) fn listen(&self) -> SocketAddr {
         let listener = bind_tcp("test", "--listen", "127.0.0.1:0".parse().unwrap()).unwrap();
         let addr = listener.local_addr().unwrap();
-        let route = Route { service: service(), port: PortKey::tcp(80), view: self.view.subscribe() };
+        let route = OutboundRoute { service: service(), port: PortKey::tcp(80), view: self.view.subscribe() };
         self.tasks.spawn("listen", Arc::clone(&self.outbound).listen(listener, route));
         addr
     }
 
     /// Whether it is known at once what `tcp`, which leads to the test's service, speaks, or that nobody waits to hear it.
     pub(super) async fn knows_speech(&self, tcp: &TcpStream) -> bool {
-        let mut route = Route { service: service(), port: PortKey::tcp(80), view: self.view.subscribe() };
+        let mut route =
+            OutboundRoute { service: service(), port: PortKey::tcp(80), view: self.view.subscribe() };
         tokio::select! {
             biased;
-            begins = speech::begins(&self.outbound, tcp, &mut route) => begins.is_ok(),
+            begins = protocol_detection::detect(&self.outbound, tcp, &mut route) => begins.is_ok(),
             () = async {} => false,
         }
     }
@@ -374,8 +379,10 @@ impl Node {
     pub(super) fn listen_udp(&self, port: u16) -> SocketAddr {
         let socket = udp::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let addr = socket.local_addr().unwrap();
-        let route = Route { service: service(), port: PortKey::udp(port), view: self.view.subscribe() };
-        let flows = Flows::new(&self.outbound, FlowSource::port(socket).unwrap(), Routes::One(route));
+        let route =
+            OutboundRoute { service: service(), port: PortKey::udp(port), view: self.view.subscribe() };
+        let flows =
+            UdpListener::new(&self.outbound, FlowSource::port(socket).unwrap(), FlowRoutes::One(route));
         self.tasks.spawn("listen udp", flows.run(std::future::pending()));
         addr
     }
@@ -410,7 +417,7 @@ impl Node {
     }
 
     /// Waits until `count` connections of `direction` ended for `reason`.
-    pub(super) async fn ended(&self, direction: Direction, reason: &str, count: usize) {
+    pub(super) async fn ended(&self, direction: TrafficDirection, reason: &str, count: usize) {
         let line =
             format!("outcomes_total{{direction=\"{}\",reason=\"{reason}\"}} {count}\n", direction.as_str());
         let mut last = String::new();
@@ -446,11 +453,11 @@ impl Node {
     }
 
     /// The bytes that the tasks of an outbound and of an inbound connection take.
-    pub(super) async fn task_sizes(&self, target: Target) -> (usize, usize) {
+    pub(super) async fn task_sizes(&self, target: PeerTarget) -> (usize, usize) {
         let (_listener, addr) = application().await;
         let tcp = TcpStream::connect(addr).await.unwrap();
-        let route = Route { service: service(), port: PortKey::tcp(80), view: self.view.subscribe() };
-        let taken = self.outbound.entrance.take(tcp, addr, None, None).unwrap();
+        let route = OutboundRoute { service: service(), port: PortKey::tcp(80), view: self.view.subscribe() };
+        let taken = self.outbound.admission.admit(tcp, addr, None, None).unwrap();
         let outbound = Arc::clone(&self.outbound).run(taken, route);
         let peer = self.pool.up(target).unwrap();
         let halves = peer.connection.open_bi().await.unwrap();
@@ -459,7 +466,7 @@ impl Node {
     }
 
     /// Whether this sidecar still believes its peers.
-    pub(super) fn trust(&self) -> &Trust {
+    pub(super) fn trust(&self) -> &TrustMonitor {
         &self.inbound.membership.trust
     }
 
@@ -474,7 +481,7 @@ impl Node {
     }
 
     pub(super) fn drain(&self) -> Drain {
-        self.outbound.entrance.drain.clone()
+        self.outbound.admission.drain.clone()
     }
 
     /// As a crash: every connection ends at once.

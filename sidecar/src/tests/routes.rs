@@ -2,7 +2,7 @@
 
 use super::mesh::{Node, Pair, SOON};
 use super::requests::{Body, all, another, crashing, field, get, http, http_pair, one, post, text, web};
-use causeway_client::KnownRoute;
+use causeway_control::CachedRoute;
 use causeway_http::{HOP, REASON};
 use causeway_model::{Revision, Route};
 use futures_util::FutureExt;
@@ -32,7 +32,7 @@ pub(super) fn rules(pair: &Pair, rules: &Value) {
 pub(super) fn learns_rules(node: &Node, rules: &Value) {
     let spec = json!({ "parentRefs": [{ "name": "pay.shop" }], "rules": rules });
     let route = Arc::new(Route::from_json(&spec.to_string()).unwrap());
-    let known = KnownRoute { name: "test.shop".parse().unwrap(), created: Revision(1), route };
+    let known = CachedRoute { name: "test.shop".parse().unwrap(), created: Revision(1), route };
     node.routes.send_modify(|routes| {
         Arc::make_mut(routes).set(&"pay.shop".parse().unwrap(), Arc::new(vec![known]));
     });

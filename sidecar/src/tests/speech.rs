@@ -3,7 +3,7 @@
 use super::access::Talk;
 use super::mesh::{Pair, SOON, WINDOW, application, ask, echo, pair, pair_limited, until};
 use super::requests::{Body, all, another, field, get, one, post, text, two, web};
-use crate::access::Direction;
+use crate::access_log::TrafficDirection;
 use causeway_model::{AccessPolicy, PortSet};
 use causeway_policy::{AccessRules, InboundPolicy};
 use http::{Request, StatusCode};
@@ -44,7 +44,7 @@ fn govern(pair: &Pair, port: &str, policy: Value) {
     let service = super::mesh::service();
     let policy: Arc<AccessPolicy> = Arc::new(serde_json::from_value(policy).unwrap());
     let name = "callers.shop".parse().unwrap();
-    let rules = AccessRules::of_service(&service, [(&name, &policy)], Arc::default());
+    let rules = AccessRules::for_service(&service, [(&name, &policy)], Arc::default());
     let served = BTreeMap::from([(service.clone(), ports(port))]);
     let own = pair.cluster.facts.trust_domain.clone();
     let policy = InboundPolicy::new(own, served, BTreeMap::new(), BTreeMap::from([(service, rules)]));
@@ -182,7 +182,7 @@ async fn a_connection_made_ahead_of_its_first_request_serves_requests() {
     pair.client.shows("causeway_sidecar_connections_total{direction=\"outbound\"} 3").await;
     let open = "causeway_sidecar_connections_open{direction=\"inbound\"}";
     until("no stream is left", || pair.server.value(open) == 0).await;
-    pair.server.ended(Direction::Inbound, "done", 3).await;
+    pair.server.ended(TrafficDirection::Inbound, "done", 3).await;
 }
 
 #[tokio::test]
@@ -235,10 +235,10 @@ async fn a_silent_connection_ends_as_any_other() {
     until("its stream is accepted", || pair.server.metric(accepted) == 1).await;
     tcp.set_zero_linger().unwrap();
     drop(tcp);
-    pair.client.ended(Direction::Outbound, "tcp-reset", 1).await;
-    pair.server.ended(Direction::Inbound, "tcp-reset", 1).await;
+    pair.client.ended(TrafficDirection::Outbound, "tcp-reset", 1).await;
+    pair.server.ended(TrafficDirection::Inbound, "tcp-reset", 1).await;
     assert_eq!(ask(pair.listen, b"").await.unwrap(), b"", "half of it closed without a word");
-    pair.server.ended(Direction::Inbound, "done", 1).await;
+    pair.server.ended(TrafficDirection::Inbound, "done", 1).await;
 }
 
 #[tokio::test]

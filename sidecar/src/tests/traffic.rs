@@ -1,8 +1,8 @@
 //! Bytes: all of them, in order, no more than fit, over many streams.
 
 use super::mesh::{SOON, Setup, WINDOW, application, ask, echo, pair, pair_of, pair_with, until};
-use crate::access::Direction::{Inbound, Outbound};
-use crate::choose::Target;
+use crate::access_log::TrafficDirection::{Inbound, Outbound};
+use crate::candidates::PeerTarget;
 use causeway_model::WorkloadId;
 use causeway_runtime::bind_tcp;
 use std::collections::BTreeMap;
@@ -117,7 +117,7 @@ async fn a_thousand_streams_share_one_connection() {
         });
     }
     let open = timeout(SOON, echoes.join_all()).await.unwrap();
-    let target = Target::Endpoint(pair.cluster.facts.id, WorkloadId(2));
+    let target = PeerTarget::Endpoint(pair.cluster.facts.id, WorkloadId(2));
     assert_eq!(pair.client.pool.load(target), 1000);
     assert_eq!((pair.client.endpoint.open_connections(), pair.server.endpoint.open_connections()), (1, 1));
     // what waits is the relay, on both sides: a stream that is idle holds little more than its state

@@ -1,9 +1,9 @@
 //! Who may serve, who may call, and what an application sees when they may not.
 
 use super::mesh::{Cluster, Forwarder, Node, SOON, Setup, WINDOW, application, ask, echo, pair, until};
-use crate::access::Direction::{Inbound, Outbound};
-use crate::choose::Target;
-use causeway_identity::CLOCK_SLACK;
+use crate::access_log::TrafficDirection::{Inbound, Outbound};
+use crate::candidates::PeerTarget;
+use causeway_identity::MAX_CLOCK_SKEW;
 use causeway_model::{ServiceHandle, WorkloadId};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -174,10 +174,10 @@ async fn an_application_that_refuses_is_asked_elsewhere_and_loses_nothing() {
 async fn a_connection_made_with_a_certificate_that_expired_is_not_used_again() {
     let pair = pair(echo(b"").await).await;
     // over for longer than this side uses it, and still within what the other side accepts
-    let ended = SystemTime::now() - CLOCK_SLACK * 3 / 4;
+    let ended = SystemTime::now() - MAX_CLOCK_SKEW * 3 / 4;
     pair.client.renew(pair.cluster.certificate("web", ended - Duration::from_secs(3600)));
     assert_eq!(ask(pair.listen, b"one").await.unwrap(), b"one");
-    let target = Target::Endpoint(pair.cluster.facts.id, WorkloadId(2));
+    let target = PeerTarget::Endpoint(pair.cluster.facts.id, WorkloadId(2));
     assert!(pair.client.pool.up(target).is_none());
 
     pair.client.renew(pair.cluster.certificate("web", SystemTime::now()));

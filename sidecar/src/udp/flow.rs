@@ -1,19 +1,19 @@
 //! A flow of the application's: what its listener knows of it, and the task that opens it and sees to its stream.
 
-use super::counts::{Counts, DropReason};
-use super::listener::Routes;
-use super::open::{FlowOpening, OpenedFlow};
-use super::outbox::{Budget, Outbox};
-use super::pump::{FlowEnd, Lane, pump};
-use super::sink::{Sink, Socket};
-use super::source::Ends;
-use super::uplink::{Uplink, queue};
-use crate::access::Access;
-use crate::failure::Failure;
-use crate::outbound::{Outbound, elsewhere};
-use crate::peer::Peer;
-use crate::relay::End;
-use causeway_balance::Fault;
+use super::flow_stream::{FlowContext, FlowEnd, relay_capsules};
+use super::listener::FlowRoutes;
+use super::metrics::{DropReason, FlowCounters};
+use super::open::{FlowOpener, OpenedFlow};
+use super::outbox::{FlowOutbox, OutboxBudget};
+use super::sink::{FlowSink, FlowSocket};
+use super::source::FlowKey;
+use super::uplink::{FlowUplink, queue};
+use crate::access_log::AccessLogEntry;
+use crate::outbound::{OutboundProxy, is_retryable_refusal};
+use crate::outbound_error::OutboundError;
+use crate::peer::PeerConnection;
+use crate::relay::RelayEnd;
+use causeway_balance::EndpointFault;
 use causeway_wire::CloseCode;
 use causeway_wire::datagram::FLOW_PREFIX;
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
@@ -23,9 +23,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::sleep;
 
 /// How long a flow that could not be opened, or was refused, refuses what the application sends.
-const REFUSES: Duration = Duration::from_secs(1);
+const REFUSAL_PERIOD: Duration = Duration::from_secs(1);
 /// How long one does whose application was not there: another endpoint may have one.
-const REFUSES_SHORTLY: Duration = Duration::from_millis(100);
+const SHORT_REFUSAL_PERIOD: Duration = Duration::from_millis(100);
 
 const OPEN: u8 = 0;
 const REFUSING: u8 = 1;
@@ -33,26 +33,26 @@ const ENDED: u8 = 2;
 
 /// A flow of the application's.
 #[derive(Debug)]
-pub(super) struct Flow {
-    pub(super) sink: Arc<Sink>,
-    pub(super) outbox: Outbox,
-    link: OnceLock<Uplink>,
+pub(super) struct OutboundFlow {
+    pub(super) sink: Arc<FlowSink>,
+    pub(super) outbox: FlowOutbox,
+    link: OnceLock<FlowUplink>,
     state: AtomicU8,
 }
 
-impl Flow {
+impl OutboundFlow {
     /// One whose answers go to `socket`.
-    pub(super) fn new(socket: Socket, counts: Counts, budget: &Budget) -> Self {
+    pub(super) fn new(socket: FlowSocket, counts: FlowCounters, budget: &OutboxBudget) -> Self {
         Self {
-            sink: Arc::new(Sink::new(socket, counts)),
-            outbox: Outbox::new(budget, true),
+            sink: Arc::new(FlowSink::new(socket, counts)),
+            outbox: FlowOutbox::new(budget, true),
             link: OnceLock::new(),
             state: AtomicU8::new(OPEN),
         }
     }
 
     /// Takes what the application sent, which is behind the first [`FLOW_PREFIX`] bytes of `framed`. Never waits.
-    pub(super) fn take(&self, framed: &mut [u8], now: Instant) {
+    pub(super) fn send(&self, framed: &mut [u8], now: Instant) {
         let counts = &self.sink.counts;
         if self.state.load(Relaxed) != OPEN {
             return counts.dropped(DropReason::FlowRefused);
@@ -65,7 +65,7 @@ impl Flow {
     }
 
     /// The peer accepted it: from now on payloads go by `link`.
-    pub(super) fn accept(&self, link: Uplink) {
+    pub(super) fn accept(&self, link: FlowUplink) {
         // it is accepted once
         self.outbox.accept(|| drop(self.link.set(link)));
     }
@@ -76,8 +76,8 @@ impl Flow {
     }
 
     /// Refuses what comes for a while, and has ended then.
-    async fn end(&self, refuses: Option<Duration>) {
-        if let Some(time) = refuses {
+    async fn end(&self, refusal_period: Option<Duration>) {
+        if let Some(time) = refusal_period {
             self.state.store(REFUSING, Relaxed);
             self.outbox.clear();
             sleep(time).await;
@@ -87,9 +87,9 @@ impl Flow {
 }
 
 /// Marks a flow as ended however its task ends.
-struct Ending(Arc<Flow>);
+struct FlowEndGuard(Arc<OutboundFlow>);
 
-impl Drop for Ending {
+impl Drop for FlowEndGuard {
     fn drop(&mut self) {
         self.0.state.store(ENDED, Relaxed);
     }
@@ -97,82 +97,85 @@ impl Drop for Ending {
 
 /// One flow with all that it holds.
 pub(super) async fn run(
-    outbound: Arc<Outbound>,
-    flow: Arc<Flow>,
-    (routes, ends): (Routes, Ends),
-    mut access: Access,
+    outbound: Arc<OutboundProxy>,
+    flow: Arc<OutboundFlow>,
+    (routes, key): (FlowRoutes, FlowKey),
+    mut access: AccessLogEntry,
     permit: OwnedSemaphorePermit,
 ) {
-    let ending = Ending(Arc::clone(&flow));
-    let refuses = tokio::select! {
-        () = outbound.entrance.cut.cancelled() => None,
-        refuses = carry(&outbound, &flow, (&routes, ends), &mut access) => refuses,
+    let guard = FlowEndGuard(Arc::clone(&flow));
+    let refusal_period = tokio::select! {
+        () = outbound.admission.force_close.cancelled() => None,
+        refusal_period = relay_flow(&outbound, &flow, (&routes, key), &mut access) => refusal_period,
     };
-    flow.sink.counts.tell(&access.meter);
+    flow.sink.counts.report_to(&access.meter);
     access.datagrams = Some(flow.sink.counts.datagrams());
     drop(access);
     tokio::select! {
-        () = outbound.entrance.cut.cancelled() => {}
-        () = flow.end(refuses) => {}
+        () = outbound.admission.force_close.cancelled() => {}
+        () = flow.end(refusal_period) => {}
     }
-    drop((ending, permit));
+    drop((guard, permit));
 }
 
 /// Carries a flow to its end; for how long it is to refuse then what the application sends.
-async fn carry(
-    outbound: &Outbound,
-    flow: &Flow,
-    (routes, ends): (&Routes, Ends),
-    access: &mut Access,
+async fn relay_flow(
+    outbound: &OutboundProxy,
+    flow: &OutboundFlow,
+    (routes, key): (&FlowRoutes, FlowKey),
+    access: &mut AccessLogEntry,
 ) -> Option<Duration> {
-    let refused = |access: &mut Access, failure: Failure| {
-        access.failed(failure.reason(), &failure);
-        Some(REFUSES)
+    let refused = |access: &mut AccessLogEntry, failure: OutboundError| {
+        access.record_failure(failure.reason(), &failure);
+        Some(REFUSAL_PERIOD)
     };
-    let mut route = match routes.find(ends).await {
+    let mut route = match routes.find(key).await {
         Ok(route) => route,
         Err(failure) => return refused(access, failure),
     };
     access.service = Some((route.service.clone(), route.port.port));
-    let opened = outbound.reach(&mut FlowOpening { flow }, &mut route, access).await;
-    let OpenedFlow { mut stream, writer, lease, place } = match opened {
+    let opened = outbound.open_with_retries(&mut FlowOpener { flow }, &mut route, access).await;
+    let OpenedFlow { mut stream, writer, lease, slot } = match opened {
         Ok(opened) => opened,
         Err(failure) => return refused(access, failure),
     };
     drop(route);
-    access.connected();
-    let lane = Lane {
+    access.mark_connected();
+    let context = FlowContext {
         outbox: &flow.outbox,
         sink: &flow.sink,
         meter: &access.meter,
         idle: outbound.flows.idle,
-        drain: &outbound.entrance.drain,
+        drain: &outbound.admission.drain,
     };
-    let end = pump(&mut stream, writer, &lane).await;
-    drop(place);
-    tell(end, access, lease.peer());
-    let FlowEnd::Relay(End::Stream(code)) = end else { return None };
-    let answered = flow.sink.counts.is_answered();
-    match (elsewhere(code), answered) {
-        (false, _) => Some(REFUSES),
+    let end = relay_capsules(&mut stream, writer, &context).await;
+    drop(slot);
+    record_flow_end(end, access, lease.peer());
+    let FlowEnd::Relay(RelayEnd::Stream(code)) = end else { return None };
+    let answered = flow.sink.counts.has_reply();
+    match (is_retryable_refusal(code), answered) {
+        (false, _) => Some(REFUSAL_PERIOD),
         (true, true) => None,
         (true, false) => {
             if let Some(pick) = access.pick() {
-                pick.failed(Fault::Refused);
+                pick.record_failure(EndpointFault::Refused);
             }
-            Some(REFUSES_SHORTLY)
+            Some(SHORT_REFUSAL_PERIOD)
         }
     }
 }
 
 /// Tells the record of a flow how it ended.
-pub(super) fn tell(end: FlowEnd, access: &mut Access, peer: &Peer) {
+pub(super) fn record_flow_end(end: FlowEnd, access: &mut AccessLogEntry, peer: &PeerConnection) {
     match end {
-        FlowEnd::Done => access.ended("done"),
-        FlowEnd::Idle => access.ended("idle"),
-        FlowEnd::Broken => {
-            access.failed(CloseCode::ProtocolViolation.reason(), &"a capsule is longer than any payload");
+        FlowEnd::Done => access.set_reason("done"),
+        FlowEnd::Idle => access.set_reason("idle"),
+        FlowEnd::ProtocolViolation => {
+            access.record_failure(
+                CloseCode::ProtocolViolation.reason(),
+                &"a capsule is longer than any payload",
+            );
         }
-        FlowEnd::Relay(end) => access.relayed(end, peer),
+        FlowEnd::Relay(end) => access.record_relay_end(end, peer),
     }
 }

@@ -1,7 +1,7 @@
 //! What the flows of one direction may take.
 
-use super::outbox::Budget;
-use crate::config::Limits;
+use super::outbox::OutboxBudget;
+use crate::config::SidecarLimits;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -10,18 +10,18 @@ use tokio::sync::Semaphore;
 #[derive(Clone, Debug)]
 pub(crate) struct FlowLimits {
     /// One permit for each flow that may be open.
-    pub(crate) places: Arc<Semaphore>,
+    pub(crate) permits: Arc<Semaphore>,
     /// For what waits to be sent.
-    pub(crate) budget: Budget,
+    pub(crate) budget: OutboxBudget,
     /// How long a flow may carry nothing.
     pub(crate) idle: Duration,
 }
 
 impl FlowLimits {
-    pub(crate) fn new(limits: &Limits) -> Self {
+    pub(crate) fn new(limits: &SidecarLimits) -> Self {
         Self {
-            places: Arc::new(Semaphore::new(limits.max_flows as usize)),
-            budget: Budget::default(),
+            permits: Arc::new(Semaphore::new(limits.max_flows as usize)),
+            budget: OutboxBudget::default(),
             idle: limits.udp_idle_timeout.get(),
         }
     }

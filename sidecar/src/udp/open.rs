@@ -1,14 +1,14 @@
 //! Opening a flow on a peer: the header and the flow's number, what the application said so far, and the peer's answer.
 
-use super::flow::Flow;
-use super::pump::Writer;
-use super::table::Place;
-use super::uplink::Uplink;
-use crate::access::Meter;
-use crate::failure::Failure;
-use crate::outbound::{Attempt, Halves, Opening, in_doubt, judge};
-use crate::peer::Lease;
-use crate::relay::{Stream, read_frame};
+use super::flow::OutboundFlow;
+use super::flow_stream::CapsuleWriter;
+use super::table::FlowSlot;
+use super::uplink::FlowUplink;
+use crate::access_log::ByteMeter;
+use crate::outbound::{OpenAttemptError, StreamHalves, StreamOpener, check_reply, wait_suspect};
+use crate::outbound_error::OutboundError;
+use crate::peer::StreamLease;
+use crate::relay::{RelayStream, read_frame};
 use bytes::BytesMut;
 use causeway_wire::data::{DataMessage, FlowStart, MAX_STREAM_HEADER, StreamHeader};
 use causeway_wire::datagram::FlowId;
@@ -18,19 +18,19 @@ use std::future::pending;
 use std::pin::pin;
 
 /// Opens one flow.
-pub(super) struct FlowOpening<'a> {
-    pub(super) flow: &'a Flow,
+pub(super) struct FlowOpener<'a> {
+    pub(super) flow: &'a OutboundFlow,
 }
 
 /// A flow that the peer accepted. The lease counts it in the peer's load.
 pub(super) struct OpenedFlow {
-    pub(super) stream: Stream,
-    pub(super) writer: Writer,
-    pub(super) lease: Lease,
-    pub(super) place: Place,
+    pub(super) stream: RelayStream,
+    pub(super) writer: CapsuleWriter,
+    pub(super) lease: StreamLease,
+    pub(super) slot: FlowSlot,
 }
 
-impl Opening for FlowOpening<'_> {
+impl StreamOpener for FlowOpener<'_> {
     type Opened = OpenedFlow;
     const UDP: bool = true;
 
@@ -38,41 +38,41 @@ impl Opening for FlowOpening<'_> {
     /// trip to the first payload.
     async fn open(
         &mut self,
-        (halves, lease): (Halves, Lease),
+        (halves, lease): (StreamHalves, StreamLease),
         header: &StreamHeader,
-        _meter: &Meter,
-        may_leave: bool,
-    ) -> Result<OpenedFlow, Attempt> {
-        let (flow, mut stream) = (self.flow, Stream::new(halves));
+        _meter: &ByteMeter,
+        may_abandon: bool,
+    ) -> Result<OpenedFlow, OpenAttemptError> {
+        let (flow, mut stream) = (self.flow, RelayStream::new(halves));
         let peer = lease.peer();
-        let failed = |reason: &'static str, text: String| Attempt {
-            failure: Failure::Connection { endpoint: peer.to_string(), reason, text },
-            harmless: true,
+        let failed = |reason: &'static str, text: String| OpenAttemptError {
+            failure: OutboundError::Connection { endpoint: peer.to_string(), reason, text },
+            retryable: true,
         };
         let full = || failed(CloseCode::Overloaded.reason(), "every number of a flow is taken".to_owned());
-        let place = peer.flows.choose(&flow.sink).ok_or_else(full)?;
-        let first = start(header, place.id).map_err(|error| failed(error.reason(), error.to_string()))?;
-        flow.outbox.again();
-        let mut writer = Writer::new(first.freeze());
-        peer.ask();
-        let answer = {
+        let slot = peer.flows.allocate(&flow.sink).ok_or_else(full)?;
+        let first = start(header, slot.id).map_err(|error| failed(error.reason(), error.to_string()))?;
+        flow.outbox.rewind();
+        let mut writer = CapsuleWriter::new(first.freeze());
+        peer.expect_ack();
+        let reply = {
             let (send, recv) = stream.halves();
             let written = async {
                 // a peer that stopped reading still answers, which says why
                 writer.run(send, &flow.outbox).await;
                 pending::<Infallible>().await
             };
-            let mut answer = pin!(read_frame::<DataMessage>(recv, MAX_STREAM_HEADER));
+            let mut reply = pin!(read_frame::<DataMessage>(recv, MAX_STREAM_HEADER));
             tokio::select! {
-                answer = &mut answer => answer,
+                reply = &mut reply => reply,
                 never = written => match never {},
-                attempt = in_doubt(may_leave.then_some(peer)) => return Err(attempt),
+                attempt = wait_suspect(may_abandon.then_some(peer)) => return Err(attempt),
             }
         };
         // an endpoint that failed may have had the payloads, which may come twice
-        judge(peer, answer, true)?;
-        flow.accept(Uplink::new(&peer.connection, place.id));
-        Ok(OpenedFlow { stream, writer, lease, place })
+        check_reply(peer, reply, true)?;
+        flow.accept(FlowUplink::new(&peer.connection, slot.id));
+        Ok(OpenedFlow { stream, writer, lease, slot })
     }
 }
 

@@ -1,17 +1,17 @@
 //! A peer's flow: its number, the socket to the application, and the end, which comes also when the peer may not have it any more.
 
-use super::counts::Counts;
-use super::flow::tell;
-use super::outbox::Outbox;
-use super::pump::{Lane, Writer, pump};
-use super::sink::{Sink, Socket};
+use super::flow::record_flow_end;
+use super::flow_stream::{CapsuleWriter, FlowContext, relay_capsules};
+use super::metrics::FlowCounters;
+use super::outbox::FlowOutbox;
+use super::sink::{FlowSink, FlowSocket};
 use super::socket::with_scratch;
-use super::table::Place;
-use super::uplink::Uplink;
-use crate::access::{Access, Direction};
-use crate::inbound::{HEADER, Inbound, Refused, permitted, revoked, say};
-use crate::peer::Peer;
-use crate::relay::{Stream, read_frame};
+use super::table::FlowSlot;
+use super::uplink::FlowUplink;
+use crate::access_log::{AccessLogEntry, TrafficDirection};
+use crate::inbound::{HEADER_TIMEOUT, InboundProxy, StreamRefusal, authorize, send_reply, wait_revoked};
+use crate::peer::PeerConnection;
+use crate::relay::{RelayStream, read_frame};
 use causeway_model::PortKey;
 use causeway_policy::Operation;
 use causeway_transport::{Connection, ConnectionError};
@@ -30,13 +30,13 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 /// So many datagrams are taken before others may run.
-const TURN: usize = 64;
+const DATAGRAMS_PER_YIELD: usize = 64;
 
 /// A flow that the peer may have, and all that it holds.
-struct Admitted {
+struct AdmittedFlow {
     socket: Arc<UdpSocket>,
-    sink: Arc<Sink>,
-    place: Place,
+    sink: Arc<FlowSink>,
+    slot: FlowSlot,
     permits: [OwnedSemaphorePermit; 2],
 }
 
@@ -54,33 +54,33 @@ pub(crate) async fn discard(connection: &Connection) -> Infallible {
 
 /// Serves the flow whose stream began with `header`, to its end.
 pub(crate) async fn serve(
-    inbound: &Inbound,
-    peer: &Peer,
-    mut stream: Stream,
+    inbound: &InboundProxy,
+    peer: &PeerConnection,
+    mut stream: RelayStream,
     header: &StreamHeader,
-    access: &mut Access,
+    access: &mut AccessLogEntry,
 ) {
     match admit(inbound, peer, (&mut stream, header), access).await {
         Ok(admitted) => {
-            let Admitted { socket, sink, place, permits } = admitted;
-            access.connected();
-            if say(&mut stream, StreamAnswer::Accepted).await {
-                carry(inbound, peer, (&mut stream, header), (&socket, &sink, &place), access).await;
+            let AdmittedFlow { socket, sink, slot, permits } = admitted;
+            access.mark_connected();
+            if send_reply(&mut stream, StreamAnswer::Accepted).await {
+                relay_flow(inbound, peer, (&mut stream, header), (&socket, &sink, &slot), access).await;
             } else {
-                match peer.ending() {
-                    Some(ending) => access.failed(ending.code.reason(), &ending.text),
-                    None => access.failed("stream-closed", &"the peer did not wait for the answer"),
+                match peer.local_close() {
+                    Some(ending) => access.record_failure(ending.code.reason(), &ending.text),
+                    None => access.record_failure("stream-closed", &"the peer did not wait for the answer"),
                 }
             }
-            drop(place);
-            sink.counts.tell(&access.meter);
+            drop(slot);
+            sink.counts.report_to(&access.meter);
             access.datagrams = Some(sink.counts.datagrams());
             drop(permits);
         }
         Err(refused) => {
-            access.failed(refused.code.reason(), &refused.detail);
-            say(&mut stream, StreamAnswer::Refused(refused.code.code())).await;
-            stream.refuse(refused.code);
+            access.record_failure(refused.code.reason(), &refused.detail);
+            send_reply(&mut stream, StreamAnswer::Refused(refused.code.code())).await;
+            stream.stop_and_finish(refused.code);
         }
     }
 }
@@ -91,72 +91,78 @@ fn operation(header: &StreamHeader) -> Operation<'static> {
 }
 
 async fn admit(
-    inbound: &Inbound,
-    peer: &Peer,
-    (stream, header): (&mut Stream, &StreamHeader),
-    access: &mut Access,
-) -> Result<Admitted, Refused> {
-    permitted(inbound, peer, &header.service, &operation(header), access)?;
-    let broken = |detail: String| Refused::new(CloseCode::ProtocolViolation, &detail);
-    let id = match timeout(HEADER, read_frame(stream.halves().1, MAX_STREAM_HEADER)).await {
+    inbound: &InboundProxy,
+    peer: &PeerConnection,
+    (stream, header): (&mut RelayStream, &StreamHeader),
+    access: &mut AccessLogEntry,
+) -> Result<AdmittedFlow, StreamRefusal> {
+    authorize(inbound, peer, &header.service, &operation(header), access)?;
+    let broken = |detail: String| StreamRefusal::new(CloseCode::ProtocolViolation, &detail);
+    let id = match timeout(HEADER_TIMEOUT, read_frame(stream.halves().1, MAX_STREAM_HEADER)).await {
         Ok(Ok(DataMessage::Flow(FlowStart { id }))) => id,
         Ok(Ok(_)) => return Err(broken("the header of a flow is not followed by its number".to_owned())),
         Ok(Err(error)) => return Err(broken(error.to_string())),
-        Err(_) => return Err(broken(format!("no number of the flow within {HEADER:?}"))),
+        Err(_) => return Err(broken(format!("no number of the flow within {HEADER_TIMEOUT:?}"))),
     };
-    let overloaded = |detail: String| Refused::new(CloseCode::Overloaded, &detail);
-    let flow = Arc::clone(&inbound.flows.places).try_acquire_owned().map_err(|_| {
+    let overloaded = |detail: String| StreamRefusal::new(CloseCode::Overloaded, &detail);
+    let flow = Arc::clone(&inbound.flows.permits).try_acquire_owned().map_err(|_| {
         overloaded(format!("{} flows are open: raise limits.max-flows", inbound.limits.max_flows))
     })?;
-    let descriptor = inbound.descriptors.take().map_err(|error| overloaded(error.to_string()))?;
-    let socket = inbound.delivery.flow(&header.service, header.port);
-    let socket = socket.map_err(|error| Refused::new(error.code, &error))?;
-    let unreachable = |error: io::Error| Refused::new(CloseCode::Internal, &error);
+    let descriptor = inbound.descriptors.try_acquire().map_err(|error| overloaded(error.to_string()))?;
+    let socket = inbound.delivery.connect_udp(&header.service, header.port);
+    let socket = socket.map_err(|error| StreamRefusal::new(error.code, &error))?;
+    let unreachable = |error: io::Error| StreamRefusal::new(CloseCode::Internal, &error);
     let socket = Arc::new(UdpSocket::from_std(socket).map_err(unreachable)?);
-    let counts = Counts::new(inbound.metrics.udp().direction(Direction::Inbound));
-    let sink = Arc::new(Sink::new(Socket::Connected(Arc::clone(&socket)), counts));
+    let counts = FlowCounters::new(inbound.metrics.udp().direction(TrafficDirection::Inbound));
+    let sink = Arc::new(FlowSink::new(FlowSocket::Connected(Arc::clone(&socket)), counts));
     let taken = || broken(format!("another flow of the connection has number {id}"));
-    let place = peer.flows.take(id, &sink).ok_or_else(taken)?;
-    Ok(Admitted { socket, sink, place, permits: [flow, descriptor] })
+    let slot = peer.flows.claim(id, &sink).ok_or_else(taken)?;
+    Ok(AdmittedFlow { socket, sink, slot, permits: [flow, descriptor] })
 }
 
 /// Carries a flow that was accepted.
-async fn carry(
-    inbound: &Inbound,
-    peer: &Peer,
-    (stream, header): (&mut Stream, &StreamHeader),
-    (socket, sink, place): (&UdpSocket, &Sink, &Place),
-    access: &mut Access,
+async fn relay_flow(
+    inbound: &InboundProxy,
+    peer: &PeerConnection,
+    (stream, header): (&mut RelayStream, &StreamHeader),
+    (socket, sink, slot): (&UdpSocket, &FlowSink, &FlowSlot),
+    access: &mut AccessLogEntry,
 ) {
-    let (limits, outbox) = (&inbound.flows, Outbox::new(&inbound.flows.budget, false));
-    let uplink = Uplink::new(&peer.connection, place.id);
-    let lane = Lane { outbox: &outbox, sink, meter: &access.meter, idle: limits.idle, drain: &inbound.drain };
+    let (limits, outbox) = (&inbound.flows, FlowOutbox::new(&inbound.flows.budget, false));
+    let uplink = FlowUplink::new(&peer.connection, slot.id);
+    let context =
+        FlowContext { outbox: &outbox, sink, meter: &access.meter, idle: limits.idle, drain: &inbound.drain };
     // whatever it sends is an answer, as far as one can tell
     let answered = || sink.counts.datagrams()[0] > 0;
     let operation = operation(header);
     let (code, detail) = tokio::select! {
-        end = pump(stream, Writer::default(), &lane) => return tell(end, access, peer),
-        refused = revoked(inbound, peer, &header.service, &operation) => (refused.code, refused.detail),
+        end = relay_capsules(stream, CapsuleWriter::default(), &context) => return record_flow_end(end, access, peer),
+        refused = wait_revoked(inbound, peer, &header.service, &operation) => (refused.code, refused.detail),
         () = sink.gone(answered) => {
             (CloseCode::UpstreamRefused, "nobody listens on the port of the application".to_owned())
         }
-        never = hear(socket, sink, &uplink, &outbox) => match never {},
+        never = forward_replies(socket, sink, &uplink, &outbox) => match never {},
     };
-    access.failed(code.reason(), &detail);
+    access.record_failure(code.reason(), &detail);
     stream.abort(code);
 }
 
 /// Sends what the application says to the peer.
-async fn hear(socket: &UdpSocket, sink: &Sink, uplink: &Uplink, outbox: &Outbox) -> Infallible {
+async fn forward_replies(
+    socket: &UdpSocket,
+    sink: &FlowSink,
+    uplink: &FlowUplink,
+    outbox: &FlowOutbox,
+) -> Infallible {
     loop {
         let Ok(ready) = socket.ready(Interest::READABLE | Interest::ERROR).await else {
             // the runtime is shutting down
             return pending().await;
         };
         if ready.is_error() && is_refused(socket) {
-            sink.refuse();
+            sink.record_refusal();
         }
-        if take(socket, sink, uplink, outbox) {
+        if forward_batch(socket, sink, uplink, outbox) {
             tokio::task::yield_now().await;
         }
     }
@@ -176,19 +182,19 @@ fn is_refused(socket: &UdpSocket) -> bool {
 }
 
 /// Takes what is there; whether there may be more.
-fn take(socket: &UdpSocket, sink: &Sink, uplink: &Uplink, outbox: &Outbox) -> bool {
+fn forward_batch(socket: &UdpSocket, sink: &FlowSink, uplink: &FlowUplink, outbox: &FlowOutbox) -> bool {
     with_scratch(|scratch| {
-        for taken in 0..TURN {
+        for taken in 0..DATAGRAMS_PER_YIELD {
             match socket.try_recv(scratch.get_mut(FLOW_PREFIX..).unwrap_or_default()) {
                 Ok(length) => {
                     if taken == 0 {
-                        sink.answered(Instant::now());
+                        sink.record_reply(Instant::now());
                     }
                     let framed = scratch.get_mut(..FLOW_PREFIX + length).unwrap_or_default();
                     uplink.send(framed, outbox, &sink.counts);
                 }
                 // what became of an earlier payload
-                Err(error) if error.kind() == ErrorKind::ConnectionRefused => sink.refuse(),
+                Err(error) if error.kind() == ErrorKind::ConnectionRefused => sink.record_refusal(),
                 Err(_) => return false,
             }
         }

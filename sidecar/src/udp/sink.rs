@@ -1,8 +1,8 @@
 //! Where the payloads of a flow go that come out of the mesh, and when anything was carried last.
 
-use super::counts::{Counts, DropReason};
+use super::metrics::{DropReason, FlowCounters};
 use super::socket;
-use super::source::Answers;
+use super::source::FlowReplySocket;
 use std::io::{ErrorKind, Result};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,17 +12,17 @@ use tokio::sync::Notify;
 
 /// So often an application that has answered before may refuse one after the other, without an answer in between: it may be starting
 /// again.
-const REFUSALS: u32 = 3;
+const MAX_REFUSALS: u32 = 3;
 
 /// When something was carried last.
 #[derive(Debug)]
-pub(super) struct Activity {
+pub(super) struct FlowActivity {
     began: Instant,
     /// Milliseconds since then.
     last: AtomicU64,
 }
 
-impl Activity {
+impl FlowActivity {
     pub(super) fn new(now: Instant) -> Self {
         Self { began: now, last: AtomicU64::new(0) }
     }
@@ -33,44 +33,44 @@ impl Activity {
     }
 
     /// How long nothing was carried.
-    pub(super) fn quiet(&self) -> Duration {
+    pub(super) fn idle_for(&self) -> Duration {
         self.began.elapsed().saturating_sub(Duration::from_millis(self.last.load(Relaxed)))
     }
 }
 
 /// The application's side of a flow.
 #[derive(Debug)]
-pub(super) enum Socket {
+pub(super) enum FlowSocket {
     /// One of the flow's own, connected to the application that is served.
     Connected(Arc<tokio::net::UdpSocket>),
     /// One that several flows share, and the application that called.
-    Shared(Arc<Answers>, SocketAddr),
+    Shared(Arc<FlowReplySocket>, SocketAddr),
 }
 
-impl Socket {
+impl FlowSocket {
     fn send(&self, payload: &[u8]) -> Result<()> {
         match self {
             Self::Connected(socket) => socket::send(socket, payload, None),
-            Self::Shared(answers, to) => answers.send(payload, *to),
+            Self::Shared(replies, to) => replies.send(payload, *to),
         }
     }
 }
 
 /// Gives payloads to the application. Never waits.
 #[derive(Debug)]
-pub(super) struct Sink {
-    socket: Socket,
-    pub(super) activity: Activity,
-    pub(super) counts: Counts,
+pub(super) struct FlowSink {
+    socket: FlowSocket,
+    pub(super) activity: FlowActivity,
+    pub(super) counts: FlowCounters,
     /// Refusals since the last answer.
     refusals: AtomicU32,
     /// Wakes who waits for one too many.
     refused: Notify,
 }
 
-impl Sink {
-    pub(super) fn new(socket: Socket, counts: Counts) -> Self {
-        let activity = Activity::new(Instant::now());
+impl FlowSink {
+    pub(super) fn new(socket: FlowSocket, counts: FlowCounters) -> Self {
+        let activity = FlowActivity::new(Instant::now());
         Self { socket, activity, counts, refusals: AtomicU32::new(0), refused: Notify::new() }
     }
 
@@ -82,7 +82,7 @@ impl Sink {
         if let Err(error) = &sent
             && error.kind() == ErrorKind::ConnectionRefused
         {
-            self.refuse();
+            self.record_refusal();
             sent = self.socket.send(payload);
         }
         match sent {
@@ -95,13 +95,13 @@ impl Sink {
     }
 
     /// The application answered, at about `now`.
-    pub(super) fn answered(&self, now: Instant) {
+    pub(super) fn record_reply(&self, now: Instant) {
         self.activity.touch(now);
         self.refusals.store(0, Relaxed);
     }
 
     /// Nobody listened where an earlier payload went.
-    pub(super) fn refuse(&self) {
+    pub(super) fn record_refusal(&self) {
         self.refusals.fetch_add(1, Relaxed);
         self.refused.notify_one();
     }
@@ -109,7 +109,7 @@ impl Sink {
     /// Resolves when there is no application: it refused what was sent to it, and never answered, or not for a while.
     pub(super) async fn gone(&self, ever_answered: impl Fn() -> bool) {
         loop {
-            let least = if ever_answered() { REFUSALS } else { 1 };
+            let least = if ever_answered() { MAX_REFUSALS } else { 1 };
             if self.refusals.load(Relaxed) >= least {
                 return;
             }
@@ -125,9 +125,9 @@ mod tests {
     #[test]
     fn quiet_time_is_that_since_the_last_payload() {
         let now = Instant::now().checked_sub(Duration::from_secs(10)).unwrap();
-        let activity = Activity::new(now);
-        assert!(activity.quiet() >= Duration::from_secs(10));
+        let activity = FlowActivity::new(now);
+        assert!(activity.idle_for() >= Duration::from_secs(10));
         activity.touch(now + Duration::from_secs(9));
-        assert!((Duration::from_millis(900)..Duration::from_secs(9)).contains(&activity.quiet()));
+        assert!((Duration::from_millis(900)..Duration::from_secs(9)).contains(&activity.idle_for()));
     }
 }

@@ -9,9 +9,9 @@ use std::os::fd::AsFd;
 use std::sync::Once;
 
 /// What is asked for: more than 100 ms of 5,000 payloads of 1,400 bytes a second, with what the kernel adds to each.
-const BUFFER: usize = 2 << 20;
+const REQUESTED_BUFFER_BYTES: usize = 2 << 20;
 /// What should be granted at least.
-const ENOUGH: usize = 1 << 20;
+const MIN_BUFFER_BYTES: usize = 1 << 20;
 
 /// A non-blocking socket on `addr` that an application sends to.
 ///
@@ -42,23 +42,26 @@ pub(crate) fn connect(addr: SocketAddr, from: Option<IpAddr>) -> io::Result<UdpS
 fn open(addr: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(socket2::Protocol::UDP))?;
     socket.set_nonblocking(true)?;
-    make_room(&socket);
+    enlarge_buffers(&socket);
     Ok(socket)
 }
 
 /// Asks for buffers that hold what comes while this thread does something else.
-fn make_room(socket: &Socket) {
-    static SAID: Once = Once::new();
+fn enlarge_buffers(socket: &Socket) {
+    static WARNED: Once = Once::new();
     // the system grants what it allows without an error; what it refuses is seen below
-    let _ = (socket.set_recv_buffer_size(BUFFER), socket.set_send_buffer_size(BUFFER));
+    let _ = (
+        socket.set_recv_buffer_size(REQUESTED_BUFFER_BYTES),
+        socket.set_send_buffer_size(REQUESTED_BUFFER_BYTES),
+    );
     // Linux reports twice what was granted, half of it for its own bookkeeping (socket(7))
     let granted =
         socket.recv_buffer_size().map_or(0, |size| if cfg!(target_os = "linux") { size / 2 } else { size });
-    if granted < ENOUGH {
-        SAID.call_once(|| {
+    if granted < MIN_BUFFER_BYTES {
+        WARNED.call_once(|| {
             tracing::warn!(
                 granted,
-                "the system grants UDP sockets less than {ENOUGH} bytes, so that bursts are lost: raise net.core.rmem_max and net.core.wmem_max"
+                "the system grants UDP sockets less than {MIN_BUFFER_BYTES} bytes, so that bursts are lost: raise net.core.rmem_max and net.core.wmem_max"
             );
         });
     }

@@ -1,8 +1,8 @@
 //! What applications send datagrams to: sockets for one service port each, and the socket that rules bring all others to.
 
 use super::socket;
-use crate::descriptors::Descriptors;
-use causeway_capture::{Batch, ReplySocket, TransparentUdp};
+use crate::descriptors::DescriptorBudget;
+use causeway_capture::{RedirectedBatch, ReplySocket, TransparentUdp};
 use causeway_wire::datagram::FLOW_PREFIX;
 use rustc_hash::FxHashMap;
 use std::io::{self, ErrorKind};
@@ -11,18 +11,18 @@ use std::sync::{Arc, Weak};
 use tokio::sync::OwnedSemaphorePermit;
 
 /// So many datagrams are taken before others may run.
-const TURN: usize = 64;
+const DATAGRAMS_PER_YIELD: usize = 64;
 
 /// Whom a flow is between: where the application sends from, and to, if that is not the same for all of a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Ends {
+pub(super) struct FlowKey {
     pub(super) from: SocketAddr,
     pub(super) to: Option<SocketAddr>,
 }
 
 /// Answers to applications.
 #[derive(Debug)]
-pub(crate) enum Answers {
+pub(crate) enum FlowReplySocket {
     /// From the socket that they send to.
     Port(UdpSocket),
     /// From a virtual address.
@@ -34,7 +34,7 @@ pub(crate) enum Answers {
     },
 }
 
-impl Answers {
+impl FlowReplySocket {
     /// Sends a payload. Never waits.
     ///
     /// # Errors
@@ -59,16 +59,16 @@ pub(crate) enum FlowSource {
         /// What is read.
         socket: tokio::net::UdpSocket,
         /// The same, for answers.
-        answers: Arc<Answers>,
+        replies: Arc<FlowReplySocket>,
     },
     /// The socket that gets what was for virtual addresses.
     Transparent {
         /// What is read.
         socket: TransparentUdp,
         /// What was read.
-        batch: Box<Batch>,
+        batch: Box<RedirectedBatch>,
         /// What answers, by the address that it answers from.
-        answers: FxHashMap<SocketAddr, Weak<Answers>>,
+        replies: FxHashMap<SocketAddr, Weak<FlowReplySocket>>,
     },
 }
 
@@ -79,13 +79,13 @@ impl FlowSource {
     /// What the system says.
     pub(crate) fn port(socket: UdpSocket) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
-        let answers = Arc::new(Answers::Port(socket.try_clone()?));
-        Ok(Self::Port { socket: tokio::net::UdpSocket::from_std(socket)?, answers })
+        let replies = Arc::new(FlowReplySocket::Port(socket.try_clone()?));
+        Ok(Self::Port { socket: tokio::net::UdpSocket::from_std(socket)?, replies })
     }
 
     /// What rules bring from virtual addresses.
     pub(crate) fn transparent(socket: TransparentUdp) -> Self {
-        Self::Transparent { socket, batch: Box::default(), answers: FxHashMap::default() }
+        Self::Transparent { socket, batch: Box::default(), replies: FxHashMap::default() }
     }
 
     /// Waits until there may be something to [take](Self::take). Cancel safe, as long as it is taken at once.
@@ -101,14 +101,14 @@ impl FlowSource {
     ///
     /// # Errors
     /// What the system says.
-    pub(super) fn take(&mut self, mut take: impl FnMut(Ends, &mut [u8])) -> io::Result<bool> {
+    pub(super) fn read_batch(&mut self, mut take: impl FnMut(FlowKey, &mut [u8])) -> io::Result<bool> {
         match self {
             Self::Port { socket, .. } => socket::with_scratch(|scratch| {
-                for _ in 0..TURN {
+                for _ in 0..DATAGRAMS_PER_YIELD {
                     match socket.try_recv_from(scratch.get_mut(FLOW_PREFIX..).unwrap_or_default()) {
                         Ok((length, from)) => {
                             let framed = scratch.get_mut(..FLOW_PREFIX + length).unwrap_or_default();
-                            take(Ends { from, to: None }, framed);
+                            take(FlowKey { from, to: None }, framed);
                         }
                         Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
                         Err(error) => return Err(error),
@@ -121,7 +121,7 @@ impl FlowSource {
                     let end = FLOW_PREFIX + datagram.payload.len();
                     let Some(framed) = scratch.get_mut(..end) else { continue };
                     framed[FLOW_PREFIX..].copy_from_slice(datagram.payload);
-                    take(Ends { from: datagram.source, to: Some(datagram.original) }, framed);
+                    take(FlowKey { from: datagram.source, to: Some(datagram.original) }, framed);
                 }
                 Ok(false)
             }),
@@ -132,17 +132,21 @@ impl FlowSource {
     ///
     /// # Errors
     /// What the system says: there is no route to the virtual address; or no descriptor is left.
-    pub(super) fn answers(&mut self, ends: Ends, descriptors: &Descriptors) -> io::Result<Arc<Answers>> {
-        match (self, ends.to) {
-            (Self::Port { answers, .. }, _) => Ok(Arc::clone(answers)),
-            (Self::Transparent { answers, .. }, Some(to)) => {
-                if let Some(socket) = answers.get(&to).and_then(Weak::upgrade) {
+    pub(super) fn replies(
+        &mut self,
+        key: FlowKey,
+        descriptors: &DescriptorBudget,
+    ) -> io::Result<Arc<FlowReplySocket>> {
+        match (self, key.to) {
+            (Self::Port { replies, .. }, _) => Ok(Arc::clone(replies)),
+            (Self::Transparent { replies, .. }, Some(to)) => {
+                if let Some(socket) = replies.get(&to).and_then(Weak::upgrade) {
                     return Ok(socket);
                 }
-                let descriptor = descriptors.take().map_err(io::Error::other)?;
+                let descriptor = descriptors.try_acquire().map_err(io::Error::other)?;
                 let socket = ReplySocket::new(to).map_err(|error| io::Error::other(error.to_string()))?;
-                let socket = Arc::new(Answers::Virtual { socket, _descriptor: descriptor });
-                answers.insert(to, Arc::downgrade(&socket));
+                let socket = Arc::new(FlowReplySocket::Virtual { socket, _descriptor: descriptor });
+                replies.insert(to, Arc::downgrade(&socket));
                 Ok(socket)
             }
             (Self::Transparent { .. }, None) => Err(ErrorKind::AddrNotAvailable.into()),
@@ -151,8 +155,8 @@ impl FlowSource {
 
     /// Forgets what no flow uses any more.
     pub(super) fn sweep(&mut self) {
-        if let Self::Transparent { answers, .. } = self {
-            answers.retain(|_, socket| socket.strong_count() > 0);
+        if let Self::Transparent { replies, .. } = self {
+            replies.retain(|_, socket| socket.strong_count() > 0);
         }
     }
 }
@@ -169,14 +173,14 @@ mod tests {
             Err(error) => return println!("skipped: {error}"),
         };
         let mut source = FlowSource::transparent(TransparentUdp::from_std(bound).unwrap());
-        let descriptors = Descriptors::new(1, 0);
-        let ends = |to: &str| Ends { from: "127.0.0.1:9".parse().unwrap(), to: to.parse().ok() };
+        let descriptors = DescriptorBudget::new(1, 0);
+        let ends = |to: &str| FlowKey { from: "127.0.0.1:9".parse().unwrap(), to: to.parse().ok() };
         let (one, other) = (ends("127.0.0.71:0"), ends("127.0.0.72:0"));
-        let socket = source.answers(one, &descriptors).unwrap();
-        assert!(Arc::ptr_eq(&socket, &source.answers(one, &descriptors).unwrap()), "flows share it");
-        let error = source.answers(other, &descriptors).unwrap_err().to_string();
+        let socket = source.replies(one, &descriptors).unwrap();
+        assert!(Arc::ptr_eq(&socket, &source.replies(one, &descriptors).unwrap()), "flows share it");
+        let error = source.replies(other, &descriptors).unwrap_err().to_string();
         assert!(error.contains("LimitNOFILE"), "{error}");
         drop(socket);
-        source.answers(other, &descriptors).unwrap();
+        source.replies(other, &descriptors).unwrap();
     }
 }

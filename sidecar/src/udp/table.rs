@@ -1,7 +1,7 @@
 //! The open flows of one connection to a peer, by their numbers, and what reads the connection's datagrams.
 
-use super::counts::{DropReason, UdpDirection};
-use super::sink::Sink;
+use super::metrics::{DropReason, UdpDirectionMetrics};
+use super::sink::FlowSink;
 use bytes::Bytes;
 use causeway_transport::{Connection, ConnectionError};
 use causeway_wire::datagram::FlowId;
@@ -13,35 +13,35 @@ use std::time::Instant;
 use tokio::task::AbortHandle;
 
 /// So many datagrams are taken before others may run.
-const TURN: usize = 64;
+const DATAGRAMS_PER_YIELD: usize = 64;
 
 #[derive(Debug, Default)]
-struct Open {
-    flows: FxHashMap<u16, Arc<Sink>>,
+struct OpenFlows {
+    flows: FxHashMap<u16, Arc<FlowSink>>,
     next: u16,
 }
 
 /// The open flows of one connection. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FlowTable {
-    open: Arc<Mutex<Open>>,
+    open: Arc<Mutex<OpenFlows>>,
 }
 
 /// A flow's place in the table, until it is dropped.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct FlowSlot {
     table: FlowTable,
     pub(super) id: FlowId,
 }
 
 /// Reads a connection's datagrams, until it is dropped or the connection ends.
 #[derive(Debug)]
-pub(crate) struct Reader(AbortHandle);
+pub(crate) struct DatagramReader(AbortHandle);
 
 impl FlowTable {
     /// A place with a number of its own, as the client of the connection chooses it; `None` if all are taken. Numbers are used in
     /// turn, so that what is late for a flow that has ended comes to no other.
-    pub(super) fn choose(&self, sink: &Arc<Sink>) -> Option<Place> {
+    pub(super) fn allocate(&self, sink: &Arc<FlowSink>) -> Option<FlowSlot> {
         let mut open = self.lock();
         if open.flows.len() > usize::from(u16::MAX) {
             return None;
@@ -52,45 +52,45 @@ impl FlowTable {
         let id = open.next;
         open.next = id.wrapping_add(1);
         open.flows.insert(id, Arc::clone(sink));
-        Some(Place { table: self.clone(), id: FlowId(id) })
+        Some(FlowSlot { table: self.clone(), id: FlowId(id) })
     }
 
     /// A place with the number that the client chose; `None` if another flow has it.
-    pub(super) fn take(&self, id: FlowId, sink: &Arc<Sink>) -> Option<Place> {
+    pub(super) fn claim(&self, id: FlowId, sink: &Arc<FlowSink>) -> Option<FlowSlot> {
         let mut open = self.lock();
         if open.flows.contains_key(&id.0) {
             return None;
         }
         open.flows.insert(id.0, Arc::clone(sink));
-        Some(Place { table: self.clone(), id })
+        Some(FlowSlot { table: self.clone(), id })
     }
 
     /// Gives the datagrams of `connection` to their flows. Without it a peer could fill the connection's buffer.
-    pub(crate) fn read(&self, connection: &Connection, all: &Arc<UdpDirection>) -> Reader {
+    pub(crate) fn read(&self, connection: &Connection, all: &Arc<UdpDirectionMetrics>) -> DatagramReader {
         let (table, connection, all) = (self.clone(), connection.clone(), Arc::clone(all));
         let task = tokio::spawn(async move {
             // the end of the connection is others' to tell
             let _ = table.run(&connection, &all).await;
         });
-        Reader(task.abort_handle())
+        DatagramReader(task.abort_handle())
     }
 
-    async fn run(&self, connection: &Connection, all: &UdpDirection) -> Result<(), ConnectionError> {
+    async fn run(&self, connection: &Connection, all: &UdpDirectionMetrics) -> Result<(), ConnectionError> {
         loop {
             let first = connection.read_datagram().await?;
-            if self.turn(first, connection, all) {
+            if self.deliver_batch(first, connection, all) {
                 tokio::task::yield_now().await;
             }
         }
     }
 
     /// Delivers `first` and what else has arrived; whether there may be more. One look at the clock and one lock do for all.
-    fn turn(&self, first: Bytes, connection: &Connection, all: &UdpDirection) -> bool {
+    fn deliver_batch(&self, first: Bytes, connection: &Connection, all: &UdpDirectionMetrics) -> bool {
         let (open, now) = (self.lock(), Instant::now());
         open.deliver(first, now, all);
-        for _ in 1..TURN {
-            let mut look = Context::from_waker(Waker::noop());
-            match pin!(connection.read_datagram()).poll(&mut look) {
+        for _ in 1..DATAGRAMS_PER_YIELD {
+            let mut cx = Context::from_waker(Waker::noop());
+            match pin!(connection.read_datagram()).poll(&mut cx) {
                 Poll::Ready(Ok(datagram)) => open.deliver(datagram, now, all),
                 Poll::Ready(Err(_)) | Poll::Pending => return false,
             }
@@ -98,13 +98,13 @@ impl FlowTable {
         true
     }
 
-    fn lock(&self) -> MutexGuard<'_, Open> {
+    fn lock(&self) -> MutexGuard<'_, OpenFlows> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Open {
-    fn deliver(&self, datagram: Bytes, now: Instant, all: &UdpDirection) {
+impl OpenFlows {
+    fn deliver(&self, datagram: Bytes, now: Instant, all: &UdpDirectionMetrics) {
         let flow = FlowId::split(datagram).and_then(|(id, payload)| Some((self.flows.get(&id.0)?, payload)));
         match flow {
             Some((sink, payload)) => sink.deliver(&payload, now),
@@ -114,13 +114,13 @@ impl Open {
     }
 }
 
-impl Drop for Place {
+impl Drop for FlowSlot {
     fn drop(&mut self) {
         self.table.lock().flows.remove(&self.id.0);
     }
 }
 
-impl Drop for Reader {
+impl Drop for DatagramReader {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -128,43 +128,43 @@ impl Drop for Reader {
 
 #[cfg(test)]
 mod tests {
-    use super::super::counts::{Counts, UdpMetrics};
-    use super::super::sink::Socket;
+    use super::super::metrics::{FlowCounters, UdpMetrics};
+    use super::super::sink::FlowSocket;
     use super::super::socket::bind;
-    use super::super::source::Answers;
+    use super::super::source::FlowReplySocket;
     use super::*;
-    use crate::access::Direction;
+    use crate::access_log::TrafficDirection;
 
-    fn sink(metrics: &UdpMetrics) -> Arc<Sink> {
+    fn sink(metrics: &UdpMetrics) -> Arc<FlowSink> {
         let socket = bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let to = socket.local_addr().unwrap();
-        let counts = Counts::new(metrics.direction(Direction::Outbound));
-        Arc::new(Sink::new(Socket::Shared(Arc::new(Answers::Port(socket)), to), counts))
+        let counts = FlowCounters::new(metrics.direction(TrafficDirection::Outbound));
+        Arc::new(FlowSink::new(FlowSocket::Shared(Arc::new(FlowReplySocket::Port(socket)), to), counts))
     }
 
     #[test]
     fn numbers_are_used_in_turn_and_never_twice() {
         let (table, sink) = (FlowTable::default(), sink(&UdpMetrics::default()));
-        let first = table.choose(&sink).unwrap();
-        let second = table.choose(&sink).unwrap();
+        let first = table.allocate(&sink).unwrap();
+        let second = table.allocate(&sink).unwrap();
         assert_eq!((first.id, second.id), (FlowId(0), FlowId(1)));
         drop(first);
-        assert_eq!(table.choose(&sink).unwrap().id, FlowId(2));
+        assert_eq!(table.allocate(&sink).unwrap().id, FlowId(2));
         table.lock().next = u16::MAX;
-        let last = table.choose(&sink).unwrap();
-        let around = table.choose(&sink).unwrap();
+        let last = table.allocate(&sink).unwrap();
+        let around = table.allocate(&sink).unwrap();
         assert_eq!((last.id, around.id), (FlowId(u16::MAX), FlowId(0)));
         // one is still open
-        assert_eq!(table.choose(&sink).unwrap().id, FlowId(2));
-        assert!(table.take(FlowId(1), &sink).is_none());
+        assert_eq!(table.allocate(&sink).unwrap().id, FlowId(2));
+        assert!(table.claim(FlowId(1), &sink).is_none());
         drop(second);
-        assert!(table.take(FlowId(1), &sink).is_some());
+        assert!(table.claim(FlowId(1), &sink).is_some());
     }
 
     #[test]
     fn there_are_as_many_places_as_numbers() {
         let (table, sink) = (FlowTable::default(), sink(&UdpMetrics::default()));
-        let all: Vec<Place> = std::iter::from_fn(|| table.choose(&sink)).collect();
+        let all: Vec<FlowSlot> = std::iter::from_fn(|| table.allocate(&sink)).collect();
         assert_eq!(all.len(), 1 << 16);
         drop(all);
         assert!(table.lock().flows.is_empty());
@@ -174,8 +174,8 @@ mod tests {
     fn what_is_for_no_flow_is_counted() {
         let metrics = UdpMetrics::default();
         let (table, sink) = (FlowTable::default(), sink(&metrics));
-        let place = table.choose(&sink).unwrap();
-        let all = metrics.direction(Direction::Outbound);
+        let place = table.allocate(&sink).unwrap();
+        let all = metrics.direction(TrafficDirection::Outbound);
         let payload = [&place.id.prefix()[..], b"known"].concat();
         table.lock().deliver(payload.into(), Instant::now(), all);
         table.lock().deliver(Bytes::from_static(&[9, 9, 1]), Instant::now(), all);

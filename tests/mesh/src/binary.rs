@@ -7,8 +7,17 @@ use std::sync::OnceLock;
 use std::time::SystemTime;
 
 /// What the binary is built from.
-const SOURCES: [&str; 8] =
-    ["proto", "registry", "gateway", "sidecar", "cli", "kubernetes/inject", "kubernetes/istio", "Cargo.lock"];
+const SOURCES: [&str; 9] = [
+    "proto",
+    "runtime",
+    "registry",
+    "gateway",
+    "sidecar",
+    "cli",
+    "kubernetes/inject",
+    "kubernetes/istio",
+    "Cargo.lock",
+];
 
 /// The `causeway` binary: `$CAUSEWAY_BIN`, else the one beside this test's own executable, which is built first if it is missing
 /// or older than a source.

@@ -1,9 +1,9 @@
 //! The streams of the load: what they receive is checked, and when they receive it is noted.
 
-use super::super::content;
-use super::super::http::{Connection, Head};
-use super::super::stall::Reads;
-use super::{DOWNLOAD, RATE};
+use super::super::http_client::{DemoConnection, DemoResponseHead};
+use super::super::payload;
+use super::super::stall::ReadTimeline;
+use super::{DOWNLOAD_BYTES, DOWNLOAD_RATE};
 use anyhow::{Context, Result, bail};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -12,31 +12,34 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 /// What a download reads at once, in bytes.
-const BUFFER: usize = 256 * 1024;
+const DOWNLOAD_BUFFER_BYTES: usize = 256 * 1024;
 /// How many ticks are asked for: more than a load lasts.
-const TICKS: u64 = 10_000_000;
+const TICK_COUNT: u64 = 10_000_000;
 /// A stream that gives nothing for so long is broken.
-const SILENCE: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Downloads and checks every byte.
-pub(super) async fn download(from: SocketAddr, began: Instant) -> Result<Reads> {
-    let mut connection = Connection::open_with(from, BUFFER).await?;
-    expect_ok(timeout(SILENCE, connection.begin(&format!("/bytes/{DOWNLOAD}?rate={RATE}"))).await??)?;
-    let (mut reads, mut received) = (Reads::default(), 0);
-    while received < DOWNLOAD {
-        let piece = timeout(SILENCE, connection.piece(DOWNLOAD - received)).await;
-        let piece = piece.with_context(|| format!("silent for {SILENCE:?} after {received} bytes"))?;
-        let piece = piece.with_context(|| format!("broke off after {received} bytes"))?;
-        if piece.is_empty() {
-            bail!("ended after {received} of {DOWNLOAD} bytes");
+pub(super) async fn download(from: SocketAddr, started_at: Instant) -> Result<ReadTimeline> {
+    let mut connection = DemoConnection::open_with_buffer(from, DOWNLOAD_BUFFER_BYTES).await?;
+    expect_ok(
+        timeout(READ_TIMEOUT, connection.start_get(&format!("/bytes/{DOWNLOAD_BYTES}?rate={DOWNLOAD_RATE}")))
+            .await??,
+    )?;
+    let (mut reads, mut received) = (ReadTimeline::default(), 0);
+    while received < DOWNLOAD_BYTES {
+        let chunk = timeout(READ_TIMEOUT, connection.chunk(DOWNLOAD_BYTES - received)).await;
+        let chunk = chunk.with_context(|| format!("silent for {READ_TIMEOUT:?} after {received} bytes"))?;
+        let chunk = chunk.with_context(|| format!("broke off after {received} bytes"))?;
+        if chunk.is_empty() {
+            bail!("ended after {received} of {DOWNLOAD_BYTES} bytes");
         }
-        if let Some(wrong) = content::first_wrong(received, piece) {
+        if let Some(wrong) = payload::first_mismatch(received, chunk) {
             bail!("byte {wrong} is wrong");
         }
-        let len = piece.len();
-        connection.used(len);
+        let len = chunk.len();
+        connection.consume(len);
         received += len as u64;
-        reads.note(began.elapsed());
+        reads.record(started_at.elapsed());
         // to check takes its time, which those that look for gaps are not to wait for
         yield_now().await;
     }
@@ -44,40 +47,45 @@ pub(super) async fn download(from: SocketAddr, began: Instant) -> Result<Reads> 
 }
 
 /// Receives ticks until told to stop, and checks that none is missing.
-pub(super) async fn ticks(from: SocketAddr, began: Instant, stop: CancellationToken) -> Result<Reads> {
-    let mut connection = Connection::open(from).await?;
-    expect_ok(timeout(SILENCE, connection.begin(&format!("/ticks/{TICKS}"))).await??)?;
-    let (mut reads, mut checker) = (Reads::default(), Ticks::default());
+pub(super) async fn ticks(
+    from: SocketAddr,
+    started_at: Instant,
+    stop: CancellationToken,
+) -> Result<ReadTimeline> {
+    let mut connection = DemoConnection::open(from).await?;
+    expect_ok(timeout(READ_TIMEOUT, connection.start_get(&format!("/ticks/{TICK_COUNT}"))).await??)?;
+    let (mut reads, mut checker) = (ReadTimeline::default(), TickChecker::default());
     loop {
-        let piece = tokio::select! {
+        let chunk = tokio::select! {
             () = stop.cancelled() => return Ok(reads),
-            piece = timeout(SILENCE, connection.piece(u64::MAX)) => piece,
+            chunk = timeout(READ_TIMEOUT, connection.chunk(u64::MAX)) => chunk,
         };
-        let piece = piece.with_context(|| format!("silent for {SILENCE:?} after {} ticks", checker.count))?;
-        let piece = piece.with_context(|| format!("broke off after {} ticks", checker.count))?;
-        if piece.is_empty() {
+        let chunk =
+            chunk.with_context(|| format!("silent for {READ_TIMEOUT:?} after {} ticks", checker.count))?;
+        let chunk = chunk.with_context(|| format!("broke off after {} ticks", checker.count))?;
+        if chunk.is_empty() {
             bail!("ended after {} ticks", checker.count);
         }
-        checker.take(piece)?;
-        let len = piece.len();
-        connection.used(len);
-        reads.note(began.elapsed());
+        checker.feed(chunk)?;
+        let len = chunk.len();
+        connection.consume(len);
+        reads.record(started_at.elapsed());
     }
 }
 
-fn expect_ok(head: Head) -> Result<()> {
+fn expect_ok(head: DemoResponseHead) -> Result<()> {
     if head.status == 200 { Ok(()) } else { bail!("HTTP {}", head.status) }
 }
 
 /// Puts ticks together, however they are cut.
 #[derive(Debug, Default)]
-struct Ticks {
+struct TickChecker {
     count: u64,
     partial: Vec<u8>,
 }
 
-impl Ticks {
-    fn take(&mut self, bytes: &[u8]) -> Result<()> {
+impl TickChecker {
+    fn feed(&mut self, bytes: &[u8]) -> Result<()> {
         for byte in bytes {
             self.partial.push(*byte);
             let Ok(tick) = <[u8; 8]>::try_from(self.partial.as_slice()) else { continue };
@@ -100,14 +108,14 @@ mod tests {
     fn ticks_are_checked_however_they_are_cut() {
         let bytes: Vec<u8> = (0u64..20).flat_map(u64::to_be_bytes).collect();
         for cut in 1..30 {
-            let mut ticks = Ticks::default();
-            for piece in bytes.chunks(cut) {
-                ticks.take(piece).unwrap();
+            let mut ticks = TickChecker::default();
+            for chunk in bytes.chunks(cut) {
+                ticks.feed(chunk).unwrap();
             }
             assert_eq!(ticks.count, 20, "{cut}");
         }
-        let mut ticks = Ticks::default();
-        let error = ticks.take(&[bytes[..16].to_vec(), bytes[24..].to_vec()].concat()).unwrap_err();
+        let mut ticks = TickChecker::default();
+        let error = ticks.feed(&[bytes[..16].to_vec(), bytes[24..].to_vec()].concat()).unwrap_err();
         assert_eq!(error.to_string(), "tick 3 came where 2 was due");
     }
 }

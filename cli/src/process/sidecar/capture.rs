@@ -2,13 +2,14 @@
 //!
 //! What the flags mean and what is installed for them is `causeway-capture`'s.
 
-use super::agent;
-use crate::failure::Failure;
-use crate::output::{self, Table};
+use super::node_agent;
+use crate::failure::CliError;
+use crate::output::{self, TextTable};
 use anyhow::Result;
-use causeway_capture::config::Means;
+use causeway_capture::config::CaptureMethod;
 use causeway_capture::{
-    CaptureConfig, CaptureError, CaptureMode, CaptureOptions, Changes, Finding, Inbound, Plan, System,
+    CaptureChanges, CaptureConfig, CaptureError, CaptureFinding, CaptureMode, CaptureOptions, CapturePlan,
+    InboundMode, LocalHost,
 };
 use causeway_runtime::ConfigErrors;
 use clap::error::ErrorKind;
@@ -18,7 +19,7 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
-const INIT: &str = "\
+const INIT_HELP: &str = "\
 redirect   nftables rules lead TCP, DNS and UDP to virtual addresses to the
            sidecar's ports on loopback; the application notices nothing. All
            but what the sidecar's own user or group sends is captured, so give
@@ -44,8 +45,8 @@ Examples:
 
 /// Install what leads the application's traffic to the sidecar; run it as root, before both
 #[derive(Debug, clap::Args)]
-#[command(after_help = INIT)]
-pub(super) struct Init {
+#[command(after_help = INIT_HELP)]
+pub(super) struct SidecarInitArgs {
     /// How traffic is captured: redirect, vip or listen
     #[arg(long, value_name = "MODE")]
     capture: CaptureMode,
@@ -56,7 +57,7 @@ pub(super) struct Init {
     #[arg(long)]
     print: bool,
     /// Have the agent of a Kubernetes node do it for this pod, which needs no privilege then
-    #[arg(long, value_name = "IP:PORT", value_parser = agent::address, conflicts_with_all = ["check", "print"])]
+    #[arg(long, value_name = "IP:PORT", value_parser = node_agent::parse_address, conflicts_with_all = ["check", "print"])]
     agent: Option<SocketAddr>,
     /// With --agent: become the sidecar afterwards, with these flags
     #[arg(last = true, value_name = "FLAG", requires = "agent")]
@@ -66,10 +67,10 @@ pub(super) struct Init {
     unprivileged_ports: bool,
     /// Whether IPv4 is captured [default: on]
     #[arg(long, value_enum, value_name = "ON|OFF")]
-    ipv4: Option<Switch>,
+    ipv4: Option<IpFamilySwitch>,
     /// Whether IPv6 is captured [default: on if loopback has it]
     #[arg(long, value_enum, value_name = "ON|OFF")]
-    ipv6: Option<Switch>,
+    ipv6: Option<IpFamilySwitch>,
     #[command(flatten)]
     redirect: RedirectFlags,
     #[command(flatten)]
@@ -110,7 +111,7 @@ struct RedirectFlags {
     exclude_uid: Vec<String>,
     /// Plain traffic from other hosts to served ports: passed, or refused [default: pass]
     #[arg(long, value_enum, value_name = "POLICY")]
-    inbound: Option<InboundWord>,
+    inbound: Option<InboundArg>,
     /// An address or network whose plain traffic passes in spite of --inbound refuse; `gateway` is this host's default gateway, from which
     /// most nodes of Kubernetes send their health checks. May be given many times
     #[arg(long, value_name = "CIDR|gateway", value_delimiter = ',')]
@@ -133,7 +134,7 @@ struct VipFlags {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Switch {
+enum IpFamilySwitch {
     /// It is
     On,
     /// It is not
@@ -141,16 +142,16 @@ enum Switch {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum InboundWord {
+enum InboundArg {
     /// It reaches the application
     Pass,
     /// Connections are reset
     Refuse,
 }
 
-const NOTHING: &str = "nothing to install: with --capture listen the sidecar needs no privilege";
+const NOTHING_TO_INSTALL: &str = "nothing to install: with --capture listen the sidecar needs no privilege";
 
-const CLEANUP: &str = "\
+const CLEANUP_HELP: &str = "\
 It removes the rules, the routes and what `init` has changed besides, whatever its flags were; what others have changed since \
 stays. It can be repeated.
 
@@ -160,26 +161,26 @@ Examples:
 
 /// Remove what `causeway sidecar init` has installed
 #[derive(Debug, clap::Args)]
-#[command(after_help = CLEANUP)]
-pub(super) struct Cleanup {
+#[command(after_help = CLEANUP_HELP)]
+pub(super) struct SidecarCleanupArgs {
     /// Print the rules and commands, and run none
     #[arg(long)]
     print: bool,
 }
 
-impl Init {
+impl SidecarInitArgs {
     pub(super) fn run(self) -> Result<ExitCode> {
         if let Some(agent) = self.agent {
-            agent::install(agent, &self.then)?;
-            return become_sidecar(&self.then);
+            node_agent::install(agent, &self.then)?;
+            return exec_sidecar(&self.then);
         }
         let (mode, check, print) = (self.capture, self.check, self.print);
-        let config = self.options().build(mode, &System).map_err(|errors| refused(&errors))?;
+        let config = self.options().build(mode, &LocalHost).map_err(|errors| usage_error(&errors))?;
         if print {
-            let plan = Plan::new(&config);
-            output::say(&if plan.is_empty() { NOTHING.to_owned() } else { plan.to_string() })?;
+            let plan = CapturePlan::new(&config);
+            output::print(&if plan.is_empty() { NOTHING_TO_INSTALL.to_owned() } else { plan.to_string() })?;
         } else if check {
-            return report(&causeway_capture::inspect(&config).map_err(|error| failed(&error))?);
+            return report(&causeway_capture::inspect(&config).map_err(|error| capture_error(&error))?);
         } else {
             install(&config)?;
         }
@@ -199,13 +200,13 @@ impl Init {
             include_cidr: redirect.include_cidr,
             exclude_cidr: redirect.exclude_cidr,
             inbound: redirect.inbound.map(|word| match word {
-                InboundWord::Pass => Inbound::Pass,
-                InboundWord::Refuse => Inbound::Refuse,
+                InboundArg::Pass => InboundMode::Pass,
+                InboundArg::Refuse => InboundMode::Refuse,
             }),
             inbound_from: redirect.inbound_from,
             served_port: redirect.served_port,
-            ipv4: self.ipv4.map(|switch| switch == Switch::On),
-            ipv6: self.ipv6.map(|switch| switch == Switch::On),
+            ipv4: self.ipv4.map(|switch| switch == IpFamilySwitch::On),
+            ipv6: self.ipv6.map(|switch| switch == IpFamilySwitch::On),
             unprivileged_ports: self.unprivileged_ports,
             resolv_conf: vip.resolv_conf,
             dns: vip.dns,
@@ -213,34 +214,35 @@ impl Init {
     }
 }
 
-impl Cleanup {
+impl SidecarCleanupArgs {
     pub(super) fn run(&self) -> Result<ExitCode> {
         if self.print {
-            output::say(&Plan::removal().to_string())?;
+            output::print(&CapturePlan::removal().to_string())?;
             return Ok(ExitCode::SUCCESS);
         }
-        let removed = causeway_capture::remove().map_err(|error| failed(&error))?;
-        let said =
+        let removed = causeway_capture::remove().map_err(|error| capture_error(&error))?;
+        let message =
             if removed.is_empty() { "nothing was installed".to_owned() } else { lines("removed", &removed) };
-        output::say(&said)?;
+        output::print(&message)?;
         Ok(ExitCode::SUCCESS)
     }
 }
 
 /// Runs the sidecar in place of this process, unless there are no flags for it.
-fn become_sidecar(flags: &[OsString]) -> Result<ExitCode> {
+fn exec_sidecar(flags: &[OsString]) -> Result<ExitCode> {
     if flags.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
     let error = Command::new(std::env::current_exe()?).arg("sidecar").args(flags).exec();
-    Err(Failure::new("exec-failed", "the sidecar cannot be started").cause(error.to_string()).into())
+    Err(CliError::new("exec-failed", "the sidecar cannot be started").cause(error.to_string()).into())
 }
 
 fn install(config: &CaptureConfig) -> Result<()> {
-    let Changes { removed, installed } = causeway_capture::install(config).map_err(|error| failed(&error))?;
-    let said = lines("removed", &removed) + &lines("installed", &installed);
-    output::say(if said.is_empty() { NOTHING } else { &said })?;
-    if let Means::Redirect(redirect) = &config.means {
+    let CaptureChanges { removed, installed } =
+        causeway_capture::install(config).map_err(|error| capture_error(&error))?;
+    let message = lines("removed", &removed) + &lines("installed", &installed);
+    output::print(if message.is_empty() { NOTHING_TO_INSTALL } else { &message })?;
+    if let CaptureMethod::Redirect(redirect) = &config.method {
         output::note(&format!(
             "# until the sidecar listens on ports {} and {} of loopback, what is captured is refused",
             redirect.outbound_port, redirect.dns_port
@@ -252,16 +254,16 @@ fn install(config: &CaptureConfig) -> Result<()> {
     Ok(())
 }
 
-fn report(findings: &[Finding]) -> Result<ExitCode> {
+fn report(findings: &[CaptureFinding]) -> Result<ExitCode> {
     if findings.is_empty() {
-        output::say(NOTHING)?;
+        output::print(NOTHING_TO_INSTALL)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let mut table = Table::new(["STATE", "WHAT"]);
+    let mut table = TextTable::new(["STATE", "WHAT"]);
     for finding in findings {
         table.row([state(finding).to_owned(), finding.what.clone()]);
     }
-    output::say(&table.to_string())?;
+    output::print(&table.to_string())?;
     let wrong = findings.iter().filter(|finding| finding.wanted != finding.installed).count();
     if wrong == 0 {
         return Ok(ExitCode::SUCCESS);
@@ -273,7 +275,7 @@ fn report(findings: &[Finding]) -> Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
-fn state(finding: &Finding) -> &'static str {
+fn state(finding: &CaptureFinding) -> &'static str {
     match (finding.wanted, finding.installed) {
         (true, true) => "installed",
         (true, false) => "missing",
@@ -286,16 +288,16 @@ fn lines(done: &str, what: &[String]) -> String {
 }
 
 /// The command line was wrong: every mistake, one a line.
-fn refused(errors: &ConfigErrors) -> anyhow::Error {
-    let mistakes: Vec<_> = errors.mistakes.iter().map(ToString::to_string).collect();
+fn usage_error(errors: &ConfigErrors) -> anyhow::Error {
+    let mistakes: Vec<_> = errors.errors.iter().map(ToString::to_string).collect();
     clap::Command::new("causeway sidecar init")
         .error(ErrorKind::ValueValidation, mistakes.join("\n  "))
         .into()
 }
 
-fn failed(error: &CaptureError) -> anyhow::Error {
+fn capture_error(error: &CaptureError) -> anyhow::Error {
     let reason = error.reason();
-    Failure::new(reason, error.to_string()).into()
+    CliError::new(reason, error.to_string()).into()
 }
 
 #[cfg(test)]
@@ -306,7 +308,7 @@ mod tests {
     #[derive(Parser)]
     struct Only {
         #[command(flatten)]
-        init: Init,
+        init: SidecarInitArgs,
     }
 
     fn options(line: &str) -> CaptureOptions {
@@ -331,7 +333,7 @@ mod tests {
             exclude_port: words(&["10"]),
             include_cidr: words(&["11.0.0.0/8", "12.0.0.0/8"]),
             exclude_cidr: words(&["13.0.0.0/8"]),
-            inbound: Some(Inbound::Refuse),
+            inbound: Some(InboundMode::Refuse),
             inbound_from: words(&["gateway", "15.0.0.1"]),
             served_port: words(&["14/udp"]),
             ipv4: Some(true),
@@ -347,9 +349,9 @@ mod tests {
     #[test]
     fn every_mistake_is_a_line_of_one_usage_error() {
         let errors = options("--capture redirect --uid 1 --outbound-port 0 --include-cidr nowhere")
-            .build(CaptureMode::Redirect, &System)
+            .build(CaptureMode::Redirect, &LocalHost)
             .unwrap_err();
-        let error = refused(&errors);
+        let error = usage_error(&errors);
         let usage = error.downcast_ref::<clap::Error>().unwrap();
         assert_eq!(usage.exit_code(), 2);
         let told = usage.to_string();

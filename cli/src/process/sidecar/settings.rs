@@ -3,10 +3,10 @@
 use clap::{Arg, ArgMatches, Command};
 
 /// A key of the file, what its value is, and what it does.
-type Setting = (&'static str, &'static str, &'static str);
+type SettingFlag = (&'static str, &'static str, &'static str);
 
 /// The settings by the heading under which they are shown.
-const SETTINGS: [(&str, &[Setting]); 5] = [
+const SETTINGS: [(&str, &[SettingFlag]); 5] = [
     (
         "Capture",
         &[
@@ -130,21 +130,21 @@ const SETTINGS: [(&str, &[Setting]); 5] = [
     ),
 ];
 
-fn all() -> impl Iterator<Item = (&'static str, &'static Setting)> {
+fn all() -> impl Iterator<Item = (&'static str, &'static SettingFlag)> {
     SETTINGS.iter().flat_map(|(heading, settings)| settings.iter().map(|setting| (*heading, setting)))
 }
 
 /// The settings that were given, with their values.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Settings(Vec<(String, String)>);
+pub(super) struct SettingArgs(Vec<(String, String)>);
 
-impl From<Settings> for Vec<(String, String)> {
-    fn from(Settings(given): Settings) -> Self {
+impl From<SettingArgs> for Vec<(String, String)> {
+    fn from(SettingArgs(given): SettingArgs) -> Self {
         given
     }
 }
 
-impl clap::Args for Settings {
+impl clap::Args for SettingArgs {
     fn augment_args(command: Command) -> Command {
         all().fold(command, |command, (heading, &(key, value, help))| {
             command.arg(
@@ -163,9 +163,9 @@ impl clap::Args for Settings {
     }
 }
 
-impl clap::FromArgMatches for Settings {
+impl clap::FromArgMatches for SettingArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let given = |(_, &(key, ..)): (_, &Setting)| {
+        let given = |(_, &(key, ..)): (_, &SettingFlag)| {
             matches.get_one::<String>(key).map(|value| (key.to_owned(), value.clone()))
         };
         Ok(Self(all().filter_map(given).collect()))

@@ -1,6 +1,6 @@
 //! `causeway sidecar wait`: for whoever starts an application after its sidecar.
 
-use crate::failure::Failure;
+use crate::failure::CliError;
 use anyhow::Result;
 use causeway_runtime::config::ConfigDuration;
 use std::net::{SocketAddr, TcpStream};
@@ -8,9 +8,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 /// How soon it is looked again.
-const AGAIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-const AFTER: &str = "\
+const AFTER_HELP: &str = "\
 From then on, what the application sends is taken, and waits for the mesh where it is for the mesh. Whether the sidecar has joined the \
 mesh is another question, which /ready of --telemetry answers.
 
@@ -19,8 +19,8 @@ Examples:
 
 /// Wait until the sidecar has opened its ports
 #[derive(Debug, clap::Args)]
-#[command(after_help = AFTER)]
-pub(super) struct Wait {
+#[command(after_help = AFTER_HELP)]
+pub(super) struct SidecarWaitArgs {
     /// Where the sidecar serves /ready, which it opens last
     #[arg(long, value_name = "IP:PORT")]
     telemetry: SocketAddr,
@@ -29,17 +29,17 @@ pub(super) struct Wait {
     within: ConfigDuration,
 }
 
-impl Wait {
+impl SidecarWaitArgs {
     pub(super) fn run(&self) -> Result<ExitCode> {
-        let end = Instant::now() + self.within.get();
+        let deadline = Instant::now() + self.within.get();
         loop {
             match TcpStream::connect_timeout(&self.telemetry, Duration::from_secs(1)) {
                 Ok(_) => return Ok(ExitCode::SUCCESS),
-                Err(error) if Instant::now() > end => {
+                Err(error) if Instant::now() > deadline => {
                     let what = format!("no sidecar answers at {} within {}", self.telemetry, self.within);
-                    return Err(Failure::new("sidecar-absent", what).cause(error.to_string()).into());
+                    return Err(CliError::new("sidecar-absent", what).cause(error.to_string()).into());
                 }
-                Err(_) => std::thread::sleep(AGAIN),
+                Err(_) => std::thread::sleep(POLL_INTERVAL),
             }
         }
     }

@@ -1,57 +1,59 @@
 //! `/v1/access/report`: what access policies in dry-run mode would have refused, put together from what every gateway of the cluster was
 //! told by its sidecars.
 
-use crate::admin::api::{AccessReport, DryRunPolicy, DryRunRefusal};
-use crate::hub::Hub;
-use crate::peers::Peers;
+use crate::admin::api::{AccessReport, DryRunPolicyInfo, DryRunRefusalInfo};
+use crate::cluster_peers::ClusterPeers;
+use crate::state::GatewayState;
 use axum::Json;
 use axum::extract::State;
 use causeway_catalog::Catalog;
 use causeway_model::{AccessMode, GatewayFacts, GatewayRole, NodeId};
-use causeway_policy::DryRunTally;
+use causeway_policy::DryRunCounter;
 use causeway_runtime::clock::unix_now;
 use causeway_wire::peer::{AskDryRuns, DryRunCounts, PeerMessage};
 use futures_util::future::join_all;
 use std::time::{Duration, Instant};
 
 /// How long another gateway has for its answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most callers that are told apart in one answer, those of all gateways together.
 const MAX_REFUSALS: usize = 10_000;
 
-pub(in crate::admin) async fn report(State((hub, peers)): State<(Hub, Peers)>) -> Json<AccessReport> {
-    let (mut counts, mut silent) = (Vec::new(), Vec::new());
-    for (node, answer) in ask(&hub, &peers).await {
-        match answer {
-            Some(answer) => counts.push(answer),
-            None => silent.push(node.to_string()),
+pub(in crate::admin) async fn report(
+    State((state, peers)): State<(GatewayState, ClusterPeers)>,
+) -> Json<AccessReport> {
+    let (mut counts, mut unresponsive) = (Vec::new(), Vec::new());
+    for (node, reply) in query_siblings(&state, &peers).await {
+        match reply {
+            Some(reply) => counts.push(reply),
+            None => unresponsive.push(node.to_string()),
         }
     }
-    let (now, catalog) = (Instant::now(), hub.catalog());
-    let soft = hub.soft();
+    let (now, catalog) = (Instant::now(), state.catalog());
+    let soft = state.soft();
     counts.push(soft.dry_runs.counts(now));
     // it is known of every gateway only since the last one began to count
     let counting = counts.iter().map(|counts| Duration::from_millis(counts.for_ms)).min().unwrap_or_default();
-    let policies = soft.dry_runs.policies(now).map(|(name, service, unchanged)| DryRunPolicy {
+    let policies = soft.dry_runs.policies(now).map(|(name, service, unchanged)| DryRunPolicyInfo {
         policy: name.to_string(),
         service: service.to_string(),
         since: unix_now().saturating_sub(unchanged.min(counting).as_secs()),
     });
     let policies = policies.collect();
     drop(soft);
-    let all = merge(now, counts);
-    let refusals = all.refusals(now).map(|refusal| shown(&catalog, refusal)).collect();
-    Json(AccessReport { policies, refusals, others: all.others(), silent })
+    let all = merge_counts(now, counts);
+    let refusals = all.refusals(now).map(|refusal| refusal_to_api(&catalog, refusal)).collect();
+    Json(AccessReport { policies, refusals, others: all.others(), silent: unresponsive })
 }
 
 /// What each other gateway was told; nothing where it does not answer.
-async fn ask(hub: &Hub, peers: &Peers) -> Vec<(NodeId, Option<DryRunCounts>)> {
-    let mut others: Vec<GatewayFacts> = hub.gateways();
+async fn query_siblings(state: &GatewayState, peers: &ClusterPeers) -> Vec<(NodeId, Option<DryRunCounts>)> {
+    let mut others: Vec<GatewayFacts> = state.gateways();
     // no sidecar attaches to a forwarder
-    others.retain(|gateway| gateway.role == GatewayRole::Gateway && gateway.node != hub.node.id());
+    others.retain(|gateway| gateway.role == GatewayRole::Gateway && gateway.node != state.node.id());
     join_all(others.into_iter().map(|gateway| async move {
-        let answer = peers.ask(gateway.node, AskDryRuns {}.into(), PATIENCE).await;
-        let counts = match answer {
+        let reply = peers.request(gateway.node, AskDryRuns {}.into(), PEER_TIMEOUT).await;
+        let counts = match reply {
             Ok(PeerMessage::DryRunCounts(counts)) => Some(counts),
             _ => None,
         };
@@ -60,8 +62,8 @@ async fn ask(hub: &Hub, peers: &Peers) -> Vec<(NodeId, Option<DryRunCounts>)> {
     .await
 }
 
-fn merge(now: Instant, counts: Vec<DryRunCounts>) -> DryRunTally {
-    let mut all = DryRunTally::new(MAX_REFUSALS, MAX_REFUSALS);
+fn merge_counts(now: Instant, counts: Vec<DryRunCounts>) -> DryRunCounter {
+    let mut all = DryRunCounter::new(MAX_REFUSALS, MAX_REFUSALS);
     for counts in counts {
         counts.refusals.into_iter().for_each(|refusal| all.add(now, refusal));
         all.add_others(counts.others);
@@ -69,17 +71,17 @@ fn merge(now: Instant, counts: Vec<DryRunCounts>) -> DryRunTally {
     all
 }
 
-fn shown(catalog: &Catalog, refusal: causeway_model::DryRunRefusal) -> DryRunRefusal {
+fn refusal_to_api(catalog: &Catalog, refusal: causeway_model::DryRunRefusal) -> DryRunRefusalInfo {
     let (policies, rule) = match refusal.rule {
         Some((policy, index)) => (vec![policy.to_string()], Some(index)),
         // then none is enforced: it would be one that allows
         None => {
             let all = catalog.access_policies_of(&refusal.service);
-            let rehearsed = all.filter(|(_, policy)| policy.mode() == AccessMode::DryRun);
-            (rehearsed.map(|(name, _)| name.to_string()).collect(), None)
+            let dry_run = all.filter(|(_, policy)| policy.mode() == AccessMode::DryRun);
+            (dry_run.map(|(name, _)| name.to_string()).collect(), None)
         }
     };
-    DryRunRefusal {
+    DryRunRefusalInfo {
         service: refusal.service.to_string(),
         policies,
         rule,
@@ -93,24 +95,24 @@ fn shown(catalog: &Catalog, refusal: causeway_model::DryRunRefusal) -> DryRunRef
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hub::fixture::{Fixture, SOON};
+    use crate::state::fixture::{Fixture, SOON};
     use causeway_catalog::{AddGateway, CommandBody, SetAccessPolicy};
-    use causeway_wire::ctl::DryRunReport;
+    use causeway_wire::control::DryRunReport;
 
     async fn propose(fixture: &Fixture, command: impl Into<CommandBody>) {
-        let proposed = fixture.hub.propose("test", command).await.unwrap();
-        fixture.hub.registry.wait_applied(proposed.revision, SOON).await.unwrap();
+        let proposed = fixture.state.propose("test", command).await.unwrap();
+        fixture.state.registry.wait_applied(proposed.revision, SOON).await.unwrap();
     }
 
-    async fn ask(fixture: &Fixture) -> AccessReport {
-        report(State((fixture.hub.clone(), fixture.peers.clone()))).await.0
+    async fn query_siblings(fixture: &Fixture) -> AccessReport {
+        report(State((fixture.state.clone(), fixture.peers.clone()))).await.0
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn the_report_names_policies_callers_and_gateways_that_are_silent() {
         let fixture = Fixture::start().await;
         let empty = AccessReport { policies: vec![], refusals: vec![], others: 0, silent: vec![] };
-        assert_eq!(ask(&fixture).await, empty);
+        assert_eq!(query_siblings(&fixture).await, empty);
         let policy = serde_json::from_str(r#"{ "service": "pay.shop", "mode": "dry-run" }"#).unwrap();
         propose(&fixture, SetAccessPolicy { name: "a.shop".parse().unwrap(), policy }).await;
         let refusal = causeway_model::DryRunRefusal {
@@ -121,12 +123,12 @@ mod tests {
             ago_ms: 0,
             last: "GET /".to_owned(),
         };
-        let catalog = fixture.hub.catalog();
+        let catalog = fixture.state.catalog();
         let told = DryRunReport { refusals: vec![refusal], others: 1 };
-        fixture.hub.soft().dry_runs.handle_report(Instant::now(), &catalog, |_| true, told);
-        let facts = GatewayFacts { node: NodeId(2), ..fixture.hub.gateways().remove(0) };
+        fixture.state.soft().dry_runs.handle_report(Instant::now(), &catalog, |_| true, told);
+        let facts = GatewayFacts { node: NodeId(2), ..fixture.state.gateways().remove(0) };
         propose(&fixture, AddGateway { facts }).await;
-        let found = ask(&fixture).await;
+        let found = query_siblings(&fixture).await;
         assert_eq!((found.others, found.silent), (1, vec!["0000000000000002".to_owned()]));
         assert_eq!((found.policies.len(), found.policies[0].service.as_str()), (1, "pay.shop"));
         assert!(unix_now() - found.policies[0].since < 60);
@@ -147,7 +149,7 @@ mod tests {
             last: String::new(),
         };
         let counts = |refusals, others| DryRunCounts { for_ms: 1, refusals, others };
-        let all = merge(
+        let all = merge_counts(
             Instant::now(),
             vec![counts(vec![refusal("job", 2), refusal("web", 1)], 1), counts(vec![refusal("job", 3)], 4)],
         );

@@ -1,26 +1,26 @@
 //! Who may do what: asked before anybody tries, and rehearsed on those who do.
 
-use super::Warning;
+use super::ApiWarning;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// May this caller do that?
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct AccessQuestion {
+pub struct AccessTestRequest {
     /// Who asks: a SPIFFE ID, or `NAMESPACE/ACCOUNT` of this cluster.
     pub from: String,
     /// `SERVICE.NAMESPACE:PORT`, with `/udp` for a port of datagrams.
     pub to: String,
     /// The request, if it is about one: else about a connection whose bytes nobody reads.
     #[serde(default)]
-    pub request: Option<HttpQuestion>,
+    pub request: Option<HttpTestRequest>,
 }
 
 /// An HTTP request that is asked about.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct HttpQuestion {
+pub struct HttpTestRequest {
     /// Its method.
     pub method: String,
     /// Its path.
@@ -33,7 +33,7 @@ pub struct HttpQuestion {
     pub claims: BTreeMap<String, Vec<String>>,
 }
 
-impl Default for HttpQuestion {
+impl Default for HttpTestRequest {
     fn default() -> Self {
         Self {
             method: "GET".to_owned(),
@@ -47,7 +47,7 @@ impl Default for HttpQuestion {
 
 /// Whether the caller may, and why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AccessAnswer {
+pub struct AccessTestResponse {
     /// The revision of the registry that it is of.
     pub revision: u64,
     /// Who asked.
@@ -56,17 +56,17 @@ pub struct AccessAnswer {
     pub to: String,
     /// What holds.
     #[serde(flatten)]
-    pub ruling: AccessRuling,
+    pub ruling: AccessTestDecision,
     /// What would hold if the policies in dry-run mode were enforced, too; nothing when there is none.
-    pub dry_run: Option<AccessRuling>,
+    pub dry_run: Option<AccessTestDecision>,
     /// Names in the question that are probably mistaken.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<Warning>,
+    pub warnings: Vec<ApiWarning>,
 }
 
 /// An outcome and what decided it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AccessRuling {
+pub struct AccessTestDecision {
     /// Whether the caller may.
     pub allowed: bool,
     /// A stable word: `allowed`, `denied`, or why it did not come to the policies.
@@ -92,9 +92,9 @@ pub struct AccessRuleRef {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessReport {
     /// The policies in dry-run mode, by name.
-    pub policies: Vec<DryRunPolicy>,
+    pub policies: Vec<DryRunPolicyInfo>,
     /// Whom they would have refused, by service, rule and caller.
-    pub refusals: Vec<DryRunRefusal>,
+    pub refusals: Vec<DryRunRefusalInfo>,
     /// How many more refusals there were, of which nothing else is known.
     pub others: u64,
     /// Gateways that did not answer: what sidecars told them is missing.
@@ -103,7 +103,7 @@ pub struct AccessReport {
 
 /// An access policy in dry-run mode.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DryRunPolicy {
+pub struct DryRunPolicyInfo {
     /// Its name.
     pub policy: String,
     /// The service that it is for, or `*.NAMESPACE`.
@@ -114,7 +114,7 @@ pub struct DryRunPolicy {
 
 /// A caller that access policies in dry-run mode would have refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DryRunRefusal {
+pub struct DryRunRefusalInfo {
     /// The service that was called.
     pub service: String,
     /// The policy whose rule denies; where no rule allows, all of the service's.

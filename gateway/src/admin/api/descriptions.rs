@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 /// exported to, and do not look into it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Descriptions {
+pub struct DescriptionsRequest {
     /// The platform's revision that this is of.
     pub revision: u64,
     /// By `SERVICE.NAMESPACE`; each at most 8 KiB as JSON.

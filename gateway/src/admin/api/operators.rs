@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// Makes a credential for a person or a program.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct CreateCredential {
+pub struct CreateCredentialRequest {
     /// Whom it is for, as the audit will say: a DNS label.
     pub name: String,
     /// `viewer` reads, `operator` changes what services do, `admin` changes whom the cluster trusts, too.
@@ -28,12 +28,12 @@ pub struct CreatedCredential {
 
 /// A credential in the registry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Credential {
+pub struct CredentialInfo {
     /// Whom it is for. `gateways` is the one that gateways write into the contexts of their hosts.
     pub name: String,
     /// Its id; nothing for that of gateways until it is replaced for the first time.
     pub id: Option<String>,
-    /// As in [`CreateCredential`].
+    /// As in [`CreateCredentialRequest`].
     pub role: String,
     /// When it ends, in seconds since 1970; nothing if it does not.
     pub expires_at: Option<u64>,
@@ -54,7 +54,7 @@ pub struct AuditQuery {
 
 /// A change that was made, or refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AuditEntry {
+pub struct AuditEntryInfo {
     /// The registry's revision that it made.
     pub revision: u64,
     /// When, in seconds since 1970, by the clock of the gateway that was asked.

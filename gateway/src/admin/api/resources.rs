@@ -1,6 +1,6 @@
 //! Resources: what operators want of a cluster, as documents that are kept in files.
 
-use super::Warning;
+use super::ApiWarning;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -12,13 +12,13 @@ pub const MAX_DOCUMENTS: usize = 50_000;
 /// One resource: what is wanted (`spec`), and what has become of it (`status`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Document {
+pub struct ResourceDocument {
     /// [`API_VERSION`].
     pub api_version: String,
     /// `Service`, `AccessPolicy`, `Export`, `Link`.
     pub kind: String,
     /// What it is called.
-    pub metadata: Metadata,
+    pub metadata: ResourceMetadata,
     /// What is wanted. Fields that are left out have their defaults.
     #[serde(default)]
     pub spec: Map<String, Value>,
@@ -30,7 +30,7 @@ pub struct Document {
 /// What a resource is called.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Metadata {
+pub struct ResourceMetadata {
     /// Its name, unique within its kind.
     pub name: String,
 }
@@ -38,8 +38,9 @@ pub struct Metadata {
 /// Documents to be applied: all of them, or none if one of them is wrong.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Apply {
-    /// The documents, each as a [`Document`]. A `spec` may hold secrets that no answer repeats.
+pub struct ApplyRequest {
+    /// The documents, each as a [`ResourceDocument`]. A `spec` may hold secrets that no answer
+    /// repeats.
     pub documents: Vec<Value>,
     /// Only say what would be done.
     #[serde(default)]
@@ -48,7 +49,7 @@ pub struct Apply {
 
 /// What became of the documents, in their order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Applied {
+pub struct ApplyResponse {
     /// One for each document.
     pub documents: Vec<AppliedDocument>,
 }
@@ -61,9 +62,9 @@ pub struct AppliedDocument {
     /// Its name.
     pub name: String,
     /// What it takes.
-    pub action: Action,
+    pub action: ApplyAction,
     /// How far that is.
-    pub state: Progress,
+    pub state: ApplyProgress,
     /// What it changes.
     pub changes: Vec<FieldChange>,
     /// The fields whose part of it was done, where it failed half-way.
@@ -71,7 +72,7 @@ pub struct AppliedDocument {
     pub done: Vec<String>,
     /// Names in the document that are probably mistaken.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<Warning>,
+    pub warnings: Vec<ApiWarning>,
     /// The `spec` as it is; only of a dry run, nothing when there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Value>,
@@ -83,7 +84,7 @@ pub struct AppliedDocument {
 /// What a document takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Action {
+pub enum ApplyAction {
     /// There is no such resource yet.
     Created,
     /// There is, and it is changed.
@@ -95,7 +96,7 @@ pub enum Action {
 /// How far a document is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Progress {
+pub enum ApplyProgress {
     /// It was a dry run.
     Planned,
     /// It is as the document says.
@@ -117,7 +118,7 @@ pub struct FieldChange {
     pub to: Value,
 }
 
-/// Why documents were not applied. It is a [`super::Problem`] with more to tell.
+/// Why documents were not applied. It is a [`super::ApiProblem`] with more to tell.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApplyProblem {
     /// A stable word: `invalid-documents`, or why the registry refused.
@@ -126,7 +127,7 @@ pub struct ApplyProblem {
     pub message: String,
     /// Every mistake of every document; nothing was changed if there are any.
     #[serde(default)]
-    pub mistakes: Vec<Mistake>,
+    pub mistakes: Vec<DocumentError>,
     /// What was done and what not, when the registry refused on the way.
     #[serde(default)]
     pub documents: Vec<AppliedDocument>,
@@ -134,7 +135,7 @@ pub struct ApplyProblem {
 
 /// What is wrong with a document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mistake {
+pub struct DocumentError {
     /// Which document of the request, counted from 0.
     pub document: usize,
     /// Its kind, if it says so.
@@ -167,7 +168,7 @@ pub struct ResourcePage {
     /// The revision of the registry that it shows.
     pub revision: u64,
     /// The resources.
-    pub items: Vec<Document>,
+    pub items: Vec<ResourceDocument>,
     /// Give this as `after` for the next page; nothing when this is the last.
     pub next: Option<String>,
 }

@@ -1,6 +1,6 @@
 //! Services: what is asked for, pages, one in detail, and what a watch tells.
 
-use super::Warning;
+use super::ApiWarning;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -20,7 +20,7 @@ pub struct ServiceQuery {
     /// Only those with an offer of this cluster.
     pub cluster: Option<String>,
     /// Only those with an offer in this health.
-    pub health: Option<HealthIs>,
+    pub health: Option<OfferHealth>,
     /// Only those with a stale offer: the link it came over is silent.
     pub stale: bool,
     /// Only those with an offer from there.
@@ -32,7 +32,7 @@ pub struct ServiceQuery {
     /// Only those with this port: `80`, or `80/http` to name the protocol too.
     pub port: Option<String>,
     /// The order; another one than by name looks at every service, and has no further pages.
-    pub sort: SortBy,
+    pub sort: ServiceOrder,
     /// At most so many; 100 unless given, at most 1000.
     pub limit: Option<usize>,
     /// Those after this name, which need not exist.
@@ -48,7 +48,7 @@ pub struct ServiceQuery {
 /// How an offer does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum HealthIs {
+pub enum OfferHealth {
     /// At least one endpoint takes new requests.
     Healthy,
     /// There are endpoints, but none takes new requests.
@@ -70,7 +70,7 @@ pub enum OfferOrigin {
 /// An order of services. Equal ones are in the order of their names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum SortBy {
+pub enum ServiceOrder {
     /// By namespace, then name.
     #[default]
     Name,
@@ -84,15 +84,15 @@ pub enum SortBy {
 
 /// The place of a service in an order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SortKey {
+pub struct ServiceSortKey {
     rank: (u64, Reverse<u64>, String),
     namespace: String,
     service: String,
 }
 
-impl SortBy {
+impl ServiceOrder {
     /// The place of `service` in this order.
-    pub fn key(self, service: &Service) -> SortKey {
+    pub fn key(self, service: &ServiceInfo) -> ServiceSortKey {
         let none = (0, Reverse(0), String::new());
         let rank = match self {
             Self::Name => none,
@@ -109,7 +109,7 @@ impl SortBy {
             }
         };
         let (name, namespace) = service.name.split_once('.').unwrap_or((&service.name, ""));
-        SortKey { rank, namespace: namespace.to_owned(), service: name.to_owned() }
+        ServiceSortKey { rank, namespace: namespace.to_owned(), service: name.to_owned() }
     }
 }
 
@@ -127,7 +127,7 @@ pub struct ServicePage {
     /// How many are meant in all; known only when the order made it look at each of them.
     pub matched: Option<u64>,
     /// The services, in the order that was asked for.
-    pub services: Vec<Service>,
+    pub services: Vec<ServiceInfo>,
     /// Give this as `after` for the next page; nothing when this is the last. A page that looked at a great many services
     /// without finding enough has fewer than were asked for, and a next one.
     pub next: Option<String>,
@@ -136,7 +136,7 @@ pub struct ServicePage {
     pub idle: u64,
     /// Names in the request that are probably mistaken; only of a page without services.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<Warning>,
+    pub warnings: Vec<ApiWarning>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it")]
@@ -165,7 +165,7 @@ pub enum ServiceEvent {
     /// The service is as it is here.
     Set {
         /// The service.
-        service: Service,
+        service: ServiceInfo,
     },
     /// The service is no more.
     Removed {
@@ -188,14 +188,14 @@ pub enum ServiceEvent {
 
 /// A service wherever it runs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Service {
+pub struct ServiceInfo {
     /// `SERVICE.NAMESPACE`
     pub name: String,
     /// Who offers it, nearest first.
-    pub offers: Vec<Offer>,
+    pub offers: Vec<OfferInfo>,
 }
 
-impl Service {
+impl ServiceInfo {
     /// The service without what changes by time alone: for how long offers have been stale. That they are is kept.
     #[must_use]
     pub fn without_ages(&self) -> Self {
@@ -209,7 +209,7 @@ impl Service {
 
 /// One cluster's offer of a service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Offer {
+pub struct OfferInfo {
     /// The cluster.
     pub cluster: String,
     /// Its region.
@@ -231,12 +231,12 @@ pub struct Offer {
     /// For how long the link it came over has been silent, in seconds.
     pub stale_for: Option<u64>,
     /// Endpoints that are known here; for an imported service those in use.
-    pub endpoints: Vec<Endpoint>,
+    pub endpoints: Vec<EndpointInfo>,
 }
 
 /// An endpoint.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Endpoint {
+pub struct EndpointInfo {
     /// The instance.
     pub workload: String,
     /// Its region.
@@ -265,7 +265,7 @@ pub struct ServiceDetail {
     /// Who offers it, nearest first.
     pub offers: Vec<OfferDetail>,
     /// Offers that do not count here.
-    pub left_out: Vec<LeftOut>,
+    pub left_out: Vec<ExcludedOffer>,
 }
 
 /// The virtual address of a name: where applications connect to.
@@ -284,7 +284,7 @@ pub struct ServiceVip {
 pub struct OfferDetail {
     /// The offer. Of a local one up to 1,000 endpoints are shown.
     #[serde(flatten)]
-    pub offer: Offer,
+    pub offer: OfferInfo,
     /// The link that it came over; nothing for the own cluster's.
     pub link: Option<ServiceLink>,
     /// The cluster's gateways, as the one that answers reaches them.
@@ -317,7 +317,7 @@ pub struct PathGateway {
 
 /// An offer that does not count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeftOut {
+pub struct ExcludedOffer {
     /// The cluster that makes it.
     pub cluster: String,
     /// A stable word.
@@ -330,8 +330,8 @@ pub struct LeftOut {
 mod tests {
     use super::*;
 
-    fn service(name: &str, cluster: &str, healthy: u32, stale_for: Option<u64>) -> Service {
-        let offer = Offer {
+    fn service(name: &str, cluster: &str, healthy: u32, stale_for: Option<u64>) -> ServiceInfo {
+        let offer = OfferInfo {
             cluster: cluster.into(),
             region: String::new(),
             zones: Vec::new(),
@@ -344,7 +344,7 @@ mod tests {
             stale_for,
             endpoints: Vec::new(),
         };
-        Service { name: name.into(), offers: vec![offer] }
+        ServiceInfo { name: name.into(), offers: vec![offer] }
     }
 
     #[test]
@@ -354,13 +354,13 @@ mod tests {
             service("a.b", "iad", 0, Some(0)),
             service("a.a", "fra", 3, Some(9)),
         ];
-        let mut order = |by: SortBy| {
+        let mut order = |by: ServiceOrder| {
             services.sort_by_key(|service| by.key(service));
             services.each_ref().map(|service| service.name.clone())
         };
-        assert_eq!(order(SortBy::Name), ["a.a", "b.a", "a.b"], "namespaces first, as pages are");
-        assert_eq!(order(SortBy::Cluster), ["a.a", "a.b", "b.a"]);
-        assert_eq!(order(SortBy::Healthy), ["a.b", "a.a", "b.a"]);
-        assert_eq!(order(SortBy::Stale), ["a.a", "a.b", "b.a"]);
+        assert_eq!(order(ServiceOrder::Name), ["a.a", "b.a", "a.b"], "namespaces first, as pages are");
+        assert_eq!(order(ServiceOrder::Cluster), ["a.a", "a.b", "b.a"]);
+        assert_eq!(order(ServiceOrder::Healthy), ["a.b", "a.a", "b.a"]);
+        assert_eq!(order(ServiceOrder::Stale), ["a.a", "a.b", "b.a"]);
     }
 }

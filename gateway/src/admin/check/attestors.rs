@@ -1,27 +1,27 @@
 //! Attestors whose keys this gateway does not have, or cannot renew.
 
-use super::{counted, failed, ok, warning};
-use crate::admin::api::Check;
-use crate::control::FailingAttestor;
+use super::{failed, ok, pluralize, warning};
+use crate::admin::api::CheckResult;
+use crate::sessions::FailingAttestor;
 
 /// A check for each attestor in `failing`, or one that says that all `count` are fine; none where there is no attestor.
-pub(super) fn check(count: usize, failing: &[FailingAttestor]) -> Vec<Check> {
+pub(super) fn check(count: usize, failing: &[FailingAttestor]) -> Vec<CheckResult> {
     if count > 0 && failing.is_empty() {
         return vec![ok(
             "attestors",
-            format!("the keys of {} are known, or being fetched", counted(count, "attestor")),
+            format!("the keys of {} are known, or being fetched", pluralize(count, "attestor")),
         )];
     }
-    failing.iter().map(told).collect()
+    failing.iter().map(check_failing).collect()
 }
 
-fn told(FailingAttestor { name, cause, keeps_keys }: &FailingAttestor) -> Check {
+fn check_failing(FailingAttestor { name, cause, has_cached_keys }: &FailingAttestor) -> CheckResult {
     let title = format!("attestor {name}");
     let fix = format!(
         "let this host reach the address, or correct jwksUri, certificateAuthority or jwks in the document (`causeway get attestor {name} \
          -o yaml`, `causeway explain attestor`); the gateway tries again by itself"
     );
-    if *keeps_keys {
+    if *has_cached_keys {
         let seen =
             "its keys cannot be renewed: workloads join by those that were fetched before, for a day at most";
         return warning(title, seen, cause, fix);
@@ -37,12 +37,12 @@ mod tests {
     fn an_attestor_without_keys_is_named_with_the_cause() {
         assert!(check(0, &[]).is_empty());
         assert_eq!(check(2, &[])[0].state, "ok");
-        let failing = |keeps_keys| {
+        let failing = |has_cached_keys| {
             let cause = "cannot connect: connection refused".to_owned();
-            [FailingAttestor { name: "prod".parse().unwrap(), cause, keeps_keys }]
+            [FailingAttestor { name: "prod".parse().unwrap(), cause, has_cached_keys }]
         };
-        for (keeps_keys, state) in [(true, "warning"), (false, "failed")] {
-            let [found] = &check(1, &failing(keeps_keys))[..] else { panic!("one for each") };
+        for (has_cached_keys, state) in [(true, "warning"), (false, "failed")] {
+            let [found] = &check(1, &failing(has_cached_keys))[..] else { panic!("one for each") };
             assert_eq!((found.name.as_str(), found.state.as_str()), ("attestor prod", state));
             assert_eq!(found.cause.as_deref(), Some("cannot connect: connection refused"));
             assert!(found.fix.as_ref().is_some_and(|fix| fix.contains("causeway get attestor prod")));

@@ -1,64 +1,73 @@
 //! Certificates, and the key that opens the certificate authority's.
 
-use super::{failed, ok, spell, warning};
-use crate::admin::api::Check;
+use super::{failed, format_rough_duration, ok, warning};
+use crate::admin::api::CheckResult;
 use causeway_model::GatewayRole;
 use std::fmt::Display;
 use std::time::{Duration, SystemTime};
 
 /// How long after the time for it a renewal may take.
-const RENEWAL: Duration = Duration::from_secs(10 * 60);
+const RENEWAL_GRACE: Duration = Duration::from_secs(10 * 60);
 
-const OWN: &str = "gateway certificate";
-const SEAL: &str = "seal key";
+const SVID_CHECK: &str = "gateway certificate";
+const SEAL_KEY_CHECK: &str = "seal key";
 
 /// When this gateway's SVID was issued, is to be renewed, and ends.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Life {
+pub(super) struct SvidValidity {
     pub(super) issued: SystemTime,
     pub(super) renew_at: SystemTime,
     pub(super) not_after: SystemTime,
 }
 
 /// This gateway's SVID.
-pub(super) fn own(life: Life, now: SystemTime) -> Check {
+pub(super) fn gateway_svid(validity: SvidValidity, now: SystemTime) -> CheckResult {
     let fix = "see `journalctl -u causeway-gateway` for why it is not renewed: a gateway signs its own when it has the seal key, a \
                forwarder asks another gateway; check the clock, too";
-    let Ok(left) = life.not_after.duration_since(now) else {
-        let seen = format!("expired {} ago", age(life.not_after, now));
-        return failed(OWN, seen, "it was not renewed in time", fix);
+    let Ok(left) = validity.not_after.duration_since(now) else {
+        let seen = format!("expired {} ago", age(validity.not_after, now));
+        return failed(SVID_CHECK, seen, "it was not renewed in time", fix);
     };
-    let seen = format!("ends in {}", spell(left));
-    let whole = life.not_after.duration_since(life.issued).unwrap_or_default();
-    let late = now.duration_since(life.renew_at).unwrap_or_default();
-    if late > RENEWAL && left < whole / 6 {
-        let cause =
-            format!("its renewal has failed for {}: without it this gateway is refused soon", spell(late));
-        return failed(OWN, seen, cause, fix);
+    let seen = format!("ends in {}", format_rough_duration(left));
+    let lifetime = validity.not_after.duration_since(validity.issued).unwrap_or_default();
+    let late = now.duration_since(validity.renew_at).unwrap_or_default();
+    if late > RENEWAL_GRACE && left < lifetime / 6 {
+        let cause = format!(
+            "its renewal has failed for {}: without it this gateway is refused soon",
+            format_rough_duration(late)
+        );
+        return failed(SVID_CHECK, seen, cause, fix);
     }
-    if late > RENEWAL {
-        return warning(OWN, seen, format!("its renewal has been due for {}", spell(late)), fix);
+    if late > RENEWAL_GRACE {
+        return warning(
+            SVID_CHECK,
+            seen,
+            format!("its renewal has been due for {}", format_rough_duration(late)),
+            fix,
+        );
     }
-    ok(OWN, seen)
+    ok(SVID_CHECK, seen)
 }
 
 /// Whether this gateway can sign. `refused` is why it cannot.
-pub(super) fn seal_key(role: GatewayRole, present: bool, refused: Option<&impl Display>) -> Check {
+pub(super) fn seal_key(role: GatewayRole, present: bool, refused: Option<&impl Display>) -> CheckResult {
     match (role, refused) {
-        (GatewayRole::Forwarder, _) => ok(SEAL, "not needed: a forwarder signs nothing"),
-        (GatewayRole::Gateway, None) => ok(SEAL, "present, and it opens the certificate authority's key"),
+        (GatewayRole::Forwarder, _) => ok(SEAL_KEY_CHECK, "not needed: a forwarder signs nothing"),
+        (GatewayRole::Gateway, None) => {
+            ok(SEAL_KEY_CHECK, "present, and it opens the certificate authority's key")
+        }
         (GatewayRole::Gateway, Some(cause)) => {
             let seen =
                 if present { "present, but the certificate authority's key stays shut" } else { "missing" };
             let fix = "copy seal.key from the data directory of another gateway of the cluster, and give it with --seal-key-file; \
                        until then sidecars join and renew at the other gateways only";
-            failed(SEAL, seen, cause.to_string(), fix)
+            failed(SEAL_KEY_CHECK, seen, cause.to_string(), fix)
         }
     }
 }
 
 fn age(then: SystemTime, now: SystemTime) -> String {
-    spell(now.duration_since(then).unwrap_or_default())
+    format_rough_duration(now.duration_since(then).unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -70,8 +79,8 @@ mod tests {
     #[test]
     fn an_own_certificate_is_watched_from_its_renewal_on() {
         let (minute, issued) = (Duration::from_secs(60), SystemTime::now());
-        let life = Life { issued, renew_at: issued + 16 * HOUR, not_after: issued + 24 * HOUR };
-        let check = |after: Duration| own(life, issued + after);
+        let validity = SvidValidity { issued, renew_at: issued + 16 * HOUR, not_after: issued + 24 * HOUR };
+        let check = |after: Duration| gateway_svid(validity, issued + after);
         assert_eq!(check(4 * HOUR).state, "ok");
         assert_eq!(check(16 * HOUR + minute).state, "ok", "a renewal takes a moment");
         assert_eq!(check(18 * HOUR).state, "warning");

@@ -1,61 +1,64 @@
 //! What the host gives: clock, socket buffers, path MTU.
 
-use super::{counted, ok, spell, warning};
-use crate::admin::api::Check;
+use super::{format_rough_duration, ok, pluralize, warning};
+use crate::admin::api::CheckResult;
 use causeway_model::{ClusterName, NodeId};
 use causeway_transport::forward::SOCKET_BUFFER;
 use std::time::Duration;
 
 /// A clock that differs by more than this, in seconds, is wrong: certificates allow 5 minutes.
-const CLOCK_OFF: u64 = 60;
+const MAX_CLOCK_SKEW_SECS: u64 = 60;
 
 /// By how many seconds the clock of another gateway is ahead of this one's.
-pub(super) struct Clock {
+pub(super) struct ClockOffset {
     pub(super) node: NodeId,
     /// Its cluster, if it is not this one. Then it was ahead when it said hello; those of this cluster say it all the time.
     pub(super) cluster: Option<ClusterName>,
     pub(super) ahead: i64,
 }
 
-impl Clock {
-    fn described(&self) -> String {
-        let way = if self.ahead > 0 { "ahead" } else { "behind" };
-        let by = spell(Duration::from_secs(self.ahead.unsigned_abs()));
+impl ClockOffset {
+    fn describe(&self) -> String {
+        let direction = if self.ahead > 0 { "ahead" } else { "behind" };
+        let by = format_rough_duration(Duration::from_secs(self.ahead.unsigned_abs()));
         match &self.cluster {
             Some(cluster) => {
-                format!("that of gateway {} of {cluster} was {by} {way} when it connected", self.node)
+                format!("that of gateway {} of {cluster} was {by} {direction} when it connected", self.node)
             }
-            None => format!("that of gateway {} of this cluster is {by} {way}", self.node),
+            None => format!("that of gateway {} of this cluster is {by} {direction}", self.node),
         }
     }
 }
 
 /// The clock, compared with those of other gateways, of this cluster and of linked ones.
-pub(super) fn clock(now: u64, others: &[Clock]) -> Check {
+pub(super) fn clock(now: u64, others: &[ClockOffset]) -> CheckResult {
     const NAME: &str = "clock";
-    let far = others.iter().filter(|other| other.ahead.unsigned_abs() > CLOCK_OFF);
-    let far: Vec<String> = far.map(Clock::described).collect();
-    if far.is_empty() {
+    let skewed = others.iter().filter(|other| other.ahead.unsigned_abs() > MAX_CLOCK_SKEW_SECS);
+    let skewed: Vec<String> = skewed.map(ClockOffset::describe).collect();
+    if skewed.is_empty() {
         let compared = match others.len() {
             0 => "not compared: no other gateway has said its own".to_owned(),
             count => {
-                format!("within {CLOCK_OFF} s of the clocks of {}", counted(count, "other gateway"))
+                format!(
+                    "within {MAX_CLOCK_SKEW_SECS} s of the clocks of {}",
+                    pluralize(count, "other gateway")
+                )
             }
         };
         return ok(NAME, format!("unix time {now} here; {compared}"));
     }
-    let cause = if far.len() > 1 && far.len() == others.len() {
+    let cause = if skewed.len() > 1 && skewed.len() == others.len() {
         "all differ: the clock of this gateway is the wrong one, as it seems"
     } else {
         "one of the two clocks is wrong; beyond 5 minutes certificates are refused"
     };
     let fix = "set both by NTP: `timedatectl` on each host shows whether that is on; then reconnect with `causeway link pause` and \
                `causeway link resume`, or wait";
-    warning(NAME, format!("unix time {now} here; {}", far.join("; ")), cause, fix)
+    warning(NAME, format!("unix time {now} here; {}", skewed.join("; ")), cause, fix)
 }
 
 /// The path MTU, which nobody knows but the sidecars.
-pub(super) fn path_mtu() -> Check {
+pub(super) fn path_mtu() -> CheckResult {
     ok(
         "path MTU",
         "not measured here: every connection from sidecar to sidecar finds its own, from 1200 bytes up",
@@ -63,14 +66,14 @@ pub(super) fn path_mtu() -> Check {
 }
 
 /// The socket buffers that were granted, in bytes as the kernel counts them: twice what is usable.
-pub(super) fn buffers(receive: usize, send: usize) -> [Check; 2] {
+pub(super) fn buffers(receive: usize, send: usize) -> [CheckResult; 2] {
     [
         buffer("socket receive buffer", "net.core.rmem_max", receive / 2),
         buffer("socket send buffer", "net.core.wmem_max", send / 2),
     ]
 }
 
-fn buffer(name: &str, sysctl: &str, granted: usize) -> Check {
+fn buffer(name: &str, sysctl: &str, granted: usize) -> CheckResult {
     let seen = format!("{} KiB of {} KiB", granted / 1024, SOCKET_BUFFER / 1024);
     if granted >= SOCKET_BUFFER {
         return ok(name, seen);
@@ -108,8 +111,9 @@ mod tests {
 
     #[test]
     fn a_clock_that_differs_is_told_with_whose_it_is() {
-        let peer = |name: &str, ahead| Clock { node: NodeId(7), cluster: Some(name.parse().unwrap()), ahead };
-        let sibling = |ahead| Clock { node: NodeId(2), cluster: None, ahead };
+        let peer =
+            |name: &str, ahead| ClockOffset { node: NodeId(7), cluster: Some(name.parse().unwrap()), ahead };
+        let sibling = |ahead| ClockOffset { node: NodeId(2), cluster: None, ahead };
         assert_eq!(clock(1_700_000_000, &[peer("phx", 60), peer("fra", -60)]).state, "ok");
         let one = clock(1_700_000_000, &[peer("phx", -90), peer("fra", 1)]);
         assert_eq!(one.state, "warning");

@@ -1,60 +1,64 @@
 //! What linked clusters offer and does not count here: definitions that contradict each other, and what the limit keeps out.
 
-use super::{counted, listed, ok, warning};
-use crate::admin::api::Check;
-use causeway_federation::Why;
+use super::{join_limited, ok, pluralize, warning};
+use crate::admin::api::CheckResult;
+use causeway_federation::ConflictReason;
 use causeway_model::{ClusterName, ServiceName};
 
 const NAME: &str = "service definitions";
 /// The most offers that are named.
-const MAX_NAMED: usize = 8;
+const MAX_LISTED: usize = 8;
 
 /// An offer that is left out.
-pub(super) struct LeftOut {
+pub(super) struct ExcludedImport {
     pub(super) service: ServiceName,
     /// Whose it is.
     pub(super) cluster: String,
     /// Whose definition it lost to.
     pub(super) against: String,
-    pub(super) why: Why,
+    pub(super) why: ConflictReason,
 }
 
 /// `left` was left out of the `looked` offers that were looked at, of `all`.
-pub(super) fn definitions(left: &[LeftOut], looked: usize, all: usize) -> Check {
-    let of = if looked < all {
-        format!("the first {looked} of {all} imported offers")
+pub(super) fn definitions(excluded: &[ExcludedImport], scanned: usize, all: usize) -> CheckResult {
+    let of = if scanned < all {
+        format!("the first {scanned} of {all} imported offers")
     } else {
         format!("{all} imported offers")
     };
     // that a service which exists here is not joined with the peer's is the rule until the operator says otherwise
-    let (apart, clash): (Vec<_>, Vec<_>) = left.iter().partition(|left| matches!(left.why, Why::NotMerged));
-    let apart = match &apart[..] {
+    let (unmerged, conflicts): (Vec<_>, Vec<_>) =
+        excluded.iter().partition(|excluded| matches!(excluded.why, ConflictReason::NotMerged));
+    let unmerged = match &unmerged[..] {
         [] => String::new(),
         [first, ..] => format!(
             "; {} have the name of a service here and are not merged with it: {} of {}{}",
-            apart.len(),
+            unmerged.len(),
             first.service,
             first.cluster,
-            if apart.len() > 1 { " and others" } else { "" }
+            if unmerged.len() > 1 { " and others" } else { "" }
         ),
     };
-    if clash.is_empty() {
-        return ok(NAME, format!("no contradiction among {of}{apart}"));
+    if conflicts.is_empty() {
+        return ok(NAME, format!("no contradiction among {of}{unmerged}"));
     }
-    let named =
-        clash.iter().map(|left| format!("{} of {} against {}", left.service, left.cluster, left.against));
-    let named = listed(named, MAX_NAMED, ", ");
-    let seen = format!("{} of {of} are left out: {named}{apart}", clash.len());
-    let whys = clash.iter().map(|left| format!("{} of {}: {}", left.service, left.cluster, left.why));
+    let named = conflicts
+        .iter()
+        .map(|excluded| format!("{} of {} against {}", excluded.service, excluded.cluster, excluded.against));
+    let named = join_limited(named, MAX_LISTED, ", ");
+    let seen = format!("{} of {of} are left out: {named}{unmerged}", conflicts.len());
+    let causes = conflicts
+        .iter()
+        .map(|excluded| format!("{} of {}: {}", excluded.service, excluded.cluster, excluded.why));
     let fix = "make the definitions the same, or rename one of the services; `causeway services show NAME` shows every cluster's offer";
-    warning(NAME, seen, listed(whys, MAX_NAMED, "; "), fix)
+    warning(NAME, seen, join_limited(causes, MAX_LISTED, "; "), fix)
 }
 
 /// The limit keeps offers of `cluster` out; `taken` are here.
-pub(super) fn over_cap(cluster: &ClusterName, taken: usize, most: usize, kept_out: u64) -> Check {
+pub(super) fn over_limit(cluster: &ClusterName, imported: usize, limit: usize, rejected: u64) -> CheckResult {
     let seen = format!(
-        "services taken: {taken}, of at most {most}; kept out so far: {}",
-        counted(kept_out, "offer")
+        "services taken: {imported}, of at most {limit}; kept out so far: {}",
+        pluralize(rejected, "offer")
     );
     let cause = format!(
         "{cluster} offers more services than are taken of one cluster: some of them are unknown here"
@@ -70,25 +74,31 @@ mod tests {
     use super::*;
     use causeway_model::{ClusterId, Protocol};
 
-    fn left(service: &str, cluster: &str, why: Why) -> LeftOut {
-        LeftOut { service: service.parse().unwrap(), cluster: cluster.into(), against: "fra".into(), why }
+    fn excluded(service: &str, cluster: &str, why: ConflictReason) -> ExcludedImport {
+        ExcludedImport {
+            service: service.parse().unwrap(),
+            cluster: cluster.into(),
+            against: "fra".into(),
+            why,
+        }
     }
 
-    fn other_protocol() -> Why {
+    fn other_protocol() -> ConflictReason {
         let defined_by = ClusterId::new(3).unwrap();
-        Why::OtherProtocol { port: 80, expected: Protocol::Http, found: Protocol::Tcp, defined_by }
+        ConflictReason::OtherProtocol { port: 80, expected: Protocol::Http, found: Protocol::Tcp, defined_by }
     }
 
     #[test]
     fn colliding_definitions_are_named_with_both_sides() {
         assert_eq!(definitions(&[], 5, 5).seen, "no contradiction among 5 imported offers");
-        let check = definitions(&[left("payments.shop", "phx", other_protocol())], 5, 5);
+        let check = definitions(&[excluded("payments.shop", "phx", other_protocol())], 5, 5);
         assert_eq!(
             (check.state.as_str(), check.seen.as_str()),
             ("warning", "1 of 5 imported offers are left out: payments.shop of phx against fra")
         );
         assert!(check.cause.unwrap().starts_with("payments.shop of phx: its port 80 speaks "));
-        let many: Vec<_> = (0..20).map(|n| left(&format!("s{n}.shop"), "phx", other_protocol())).collect();
+        let many: Vec<_> =
+            (0..20).map(|n| excluded(&format!("s{n}.shop"), "phx", other_protocol())).collect();
         let check = definitions(&many, 20_000, 500_000);
         assert!(
             check
@@ -100,8 +110,11 @@ mod tests {
 
     #[test]
     fn a_service_that_is_kept_apart_on_purpose_is_no_trouble() {
-        let apart = [left("a.shop", "phx", Why::NotMerged), left("b.shop", "phx", Why::NotMerged)];
-        let check = definitions(&apart, 5, 5);
+        let unmerged = [
+            excluded("a.shop", "phx", ConflictReason::NotMerged),
+            excluded("b.shop", "phx", ConflictReason::NotMerged),
+        ];
+        let check = definitions(&unmerged, 5, 5);
         assert_eq!(check.state, "ok");
         assert!(check.seen.ends_with(
             "; 2 have the name of a service here and are not merged with it: a.shop of phx and others"
@@ -110,7 +123,7 @@ mod tests {
 
     #[test]
     fn a_limit_that_was_hit_is_told() {
-        let check = over_cap(&"phx".parse().unwrap(), 10_000, 10_000, 42);
+        let check = over_limit(&"phx".parse().unwrap(), 10_000, 10_000, 42);
         assert_eq!((check.name.as_str(), check.state.as_str()), ("imports of phx", "warning"));
         assert!(check.seen.contains("of at most 10000; kept out so far: 42 offers"));
     }

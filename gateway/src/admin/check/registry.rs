@@ -1,10 +1,10 @@
 //! Whether changes of intent are taken, and how much may still fail.
 
-use super::{counted, failed, ok, spell, warning};
-use crate::admin::api::Check;
-use crate::hub::Lag;
+use super::{failed, format_rough_duration, ok, pluralize, warning};
+use crate::admin::api::CheckResult;
+use crate::state::ReplicaLag;
 use causeway_model::NodeId;
-use causeway_store::{CAUGHT_UP, ProposeError, RegistryStatus};
+use causeway_store::{MAX_VOTER_LAG, ProposeError, RegistryStatus};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -12,36 +12,39 @@ const NAME: &str = "registry";
 const REPLICA: &str = "registry replica";
 const VOTERS: &str = "registry voters";
 /// A replica that lacks a revision for longer than this does not follow.
-const FOLLOWS: Duration = Duration::from_secs(5);
+const MAX_REPLICA_LAG: Duration = Duration::from_secs(5);
 
 /// The voters as this gateway hears them.
-pub(super) struct Voters<'a> {
+pub(super) struct VoterHealth<'a> {
     /// For how long each of the other gateways has been silent; who speaks is not among them.
-    pub(super) silent: &'a BTreeMap<NodeId, Duration>,
+    pub(super) unresponsive: &'a BTreeMap<NodeId, Duration>,
     /// How many gateways of the cluster can vote: forwarders never do, those that are being drained not any longer.
-    pub(super) able: usize,
+    pub(super) eligible: usize,
     /// The command that starts the cluster again from the gateway that was asked.
     pub(super) recover: &'a str,
 }
 
-impl Voters<'_> {
-    fn answer(&self, voters: &[NodeId]) -> (Vec<NodeId>, Vec<NodeId>) {
-        voters.iter().partition(|voter| !self.silent.contains_key(voter))
+impl VoterHealth<'_> {
+    fn partition(&self, voters: &[NodeId]) -> (Vec<NodeId>, Vec<NodeId>) {
+        voters.iter().partition(|voter| !self.unresponsive.contains_key(voter))
     }
 
     /// Who answers and who does not, in words.
-    fn described(&self, voters: &[NodeId]) -> String {
-        let (answering, silent) = self.answer(voters);
-        let silent = silent.iter().map(|node| {
-            format!("{node}, silent for {}", spell(self.silent.get(node).copied().unwrap_or_default()))
+    fn describe(&self, voters: &[NodeId]) -> String {
+        let (responding, unresponsive) = self.partition(voters);
+        let unresponsive = unresponsive.iter().map(|node| {
+            format!(
+                "{node}, silent for {}",
+                format_rough_duration(self.unresponsive.get(node).copied().unwrap_or_default())
+            )
         });
-        let missing: Vec<String> = silent.collect();
+        let missing: Vec<String> = unresponsive.collect();
         let missing = if missing.is_empty() {
             String::new()
         } else {
             format!("; not answering: {}", missing.join("; "))
         };
-        format!("answering: {}{missing}", list(&answering))
+        format!("answering: {}{missing}", format_nodes(&responding))
     }
 }
 
@@ -51,7 +54,7 @@ pub(super) fn has_quorum(voters: &[NodeId], silent: &BTreeMap<NodeId, Duration>)
     missing == 0 || (voters.len() - missing) * 2 > voters.len()
 }
 
-fn list(nodes: &[NodeId]) -> String {
+fn format_nodes(nodes: &[NodeId]) -> String {
     if nodes.is_empty() {
         return "none".to_owned();
     }
@@ -62,10 +65,10 @@ fn list(nodes: &[NodeId]) -> String {
 pub(super) fn check(
     status: &RegistryStatus,
     current: &Result<(), ProposeError>,
-    heard: &Voters<'_>,
-) -> Check {
+    health: &VoterHealth<'_>,
+) -> CheckResult {
     let (voters, learners) = (status.voters.len(), status.learners.len());
-    let (voters, learners) = (counted(voters, "voter"), counted(learners, "learner"));
+    let (voters, learners) = (pluralize(voters, "voter"), pluralize(learners, "learner"));
     let members = format!("{voters}, {learners}, revision {}", status.applied);
     if let Some(failure) = &status.failure {
         let fix = "see to the disk of this gateway, then restart it; the other gateways go on without it; \
@@ -73,17 +76,17 @@ pub(super) fn check(
         return failed(NAME, members, failure.as_str(), fix);
     }
     if let Err(error) = current {
-        return stopped(status, &members, error, heard);
+        return unavailable(status, &members, error, health);
     }
     let leader = status.leader.map_or_else(|| "unknown".to_owned(), |leader| leader.to_string());
     let seen = format!("{members}, leader {leader}");
     let lost: Vec<NodeId> =
         status.lag.iter().filter(|lag| lag.behind.is_none()).map(|lag| lag.node).collect();
     if !lost.is_empty() {
-        let cause = format!("gateway {} has not answered the leader yet", list(&lost));
+        let cause = format!("gateway {} has not answered the leader yet", format_nodes(&lost));
         return warning(NAME, seen, cause, "start it, or see why this gateway does not reach it");
     }
-    if let Some(cause) = lagging(status) {
+    if let Some(cause) = describe_lagging(status) {
         let fix = "see the checks of that gateway, of its disk first: `causeway check` with a context of it; one that was away for long \
                    catches up by itself";
         return warning(NAME, seen, cause, fix);
@@ -92,30 +95,36 @@ pub(super) fn check(
 }
 
 /// Who follows the leader and does not keep up, as only the leader knows.
-fn lagging(status: &RegistryStatus) -> Option<String> {
-    let far = status.lag.iter().filter_map(|lag| Some((lag.node, lag.behind.filter(|by| *by > CAUGHT_UP)?)));
+fn describe_lagging(status: &RegistryStatus) -> Option<String> {
+    let far =
+        status.lag.iter().filter_map(|lag| Some((lag.node, lag.behind.filter(|by| *by > MAX_VOTER_LAG)?)));
     let far: Vec<String> =
         far.map(|(node, by)| format!("gateway {node} is {by} changes behind the leader")).collect();
     (!far.is_empty()).then(|| format!("{}: it answers from old state, and is given no vote", far.join("; ")))
 }
 
 /// Changes are not taken: `error` says why.
-fn stopped(status: &RegistryStatus, members: &str, error: &ProposeError, heard: &Voters<'_>) -> Check {
+fn unavailable(
+    status: &RegistryStatus,
+    members: &str,
+    error: &ProposeError,
+    health: &VoterHealth<'_>,
+) -> CheckResult {
     let majority = status.voters.len() / 2 + 1;
-    let (answering, _) = heard.answer(&status.voters);
-    let seen = format!("{members}; voters {}", heard.described(&status.voters));
+    let (responding, _) = health.partition(&status.voters);
+    let seen = format!("{members}; voters {}", health.describe(&status.voters));
     let started = "start the gateways that vote, or repair the paths between them (UDP, the overlay port); running traffic and \
                    discovery go on meanwhile";
-    if answering.len() < majority {
+    if responding.len() < majority {
         let cause = format!(
             "no quorum: {} of {} voters answer and {majority} are needed; {error}",
-            answering.len(),
+            responding.len(),
             status.voters.len()
         );
         let fix = format!(
             "{started}; if a majority is lost for good, stop all gateways and run `{}` on the host of this \
              one, or `causeway restore` a backup",
-            heard.recover
+            health.recover
         );
         return failed(NAME, seen, cause, fix);
     }
@@ -131,10 +140,10 @@ fn stopped(status: &RegistryStatus, members: &str, error: &ProposeError, heard: 
 }
 
 /// Whether this gateway's replica follows the leader.
-pub(super) fn replica(status: &RegistryStatus, lag: Option<Lag>) -> Check {
+pub(super) fn replica(status: &RegistryStatus, lag: Option<ReplicaLag>) -> CheckResult {
     let seen = format!("revision {}", status.applied);
-    let Some(lag) = lag.filter(|lag| lag.lasts >= FOLLOWS) else { return ok(REPLICA, seen) };
-    let seen = format!("{seen}, {} behind for {}", lag.revisions, spell(lag.lasts));
+    let Some(lag) = lag.filter(|lag| lag.duration >= MAX_REPLICA_LAG) else { return ok(REPLICA, seen) };
+    let seen = format!("{seen}, {} behind for {}", lag.revisions, format_rough_duration(lag.duration));
     let cause = "this gateway answers from old state: it does not reach the leader, the leader does not reach it, or its disk is slow";
     let fix = "see the checks of the other gateways and of the disk; let UDP between the gateways through in both directions; if it \
                lasts, restart this gateway";
@@ -142,9 +151,9 @@ pub(super) fn replica(status: &RegistryStatus, lag: Option<Lag>) -> Check {
 }
 
 /// How many voters may still fail.
-pub(super) fn voters(status: &RegistryStatus, heard: &Voters<'_>) -> Check {
-    let (all, (answering, silent)) = (status.voters.len(), heard.answer(&status.voters));
-    let seen = heard.described(&status.voters);
+pub(super) fn voters(status: &RegistryStatus, health: &VoterHealth<'_>) -> CheckResult {
+    let (all, (responding, silent)) = (status.voters.len(), health.partition(&status.voters));
+    let seen = health.describe(&status.voters);
     let majority = all / 2 + 1;
     if !silent.is_empty() {
         let are = if silent.len() == 1 { "is" } else { "are" };
@@ -152,13 +161,13 @@ pub(super) fn voters(status: &RegistryStatus, heard: &Voters<'_>) -> Check {
         let fix = "start it; if it is lost for good, `causeway gateways remove NODE`, and another gateway votes in its place";
         // a removal is a change, too
         let lost = || {
-            let recover = heard.recover;
+            let recover = health.recover;
             format!(
                 "start them; if they are lost for good, stop all gateways and run `{recover}` on the host \
                  of this one"
             )
         };
-        return match answering.len().checked_sub(majority) {
+        return match responding.len().checked_sub(majority) {
             None => failed(VOTERS, seen, format!("{missing}: changes are refused"), lost()),
             Some(0) => warning(VOTERS, seen, format!("{missing}: one more failure stops changes"), fix),
             Some(spare) => {
@@ -174,7 +183,7 @@ pub(super) fn voters(status: &RegistryStatus, heard: &Voters<'_>) -> Check {
         1 => "with a single voter its loss stops changes, and with its disk the registry is lost",
         _ => "with two voters both must run: the loss of either one stops changes",
     };
-    let fix = if heard.able >= 3 {
+    let fix = if health.eligible >= 3 {
         "enough gateways are there: they vote once they have caught up".to_owned()
     } else {
         "let another signing gateway join: `causeway token create --role gateway` here, and `causeway gateway --join-file FILE` there; \
@@ -196,8 +205,8 @@ mod tests {
         nodes.iter().map(|&node| (NodeId(node), Duration::from_secs(12))).collect()
     }
 
-    fn hear(silent: &BTreeMap<NodeId, Duration>) -> Voters<'_> {
-        Voters { silent, able: 3, recover: RECOVER }
+    fn hear(unresponsive: &BTreeMap<NodeId, Duration>) -> VoterHealth<'_> {
+        VoterHealth { unresponsive, eligible: 3, recover: RECOVER }
     }
 
     #[test]
@@ -214,11 +223,11 @@ mod tests {
         );
         let disk = RegistryStatus { failure: Some("the disk is full".into()), ..follower() };
         assert_eq!(check(&disk, &fine, &hear(&none)).cause.as_deref(), Some("the disk is full"));
-        let lagging = LearnerLag { node: NodeId(3), behind: None };
-        assert_eq!(state(&RegistryStatus { lag: vec![lagging], ..follower() }, &fine), "warning");
+        let describe_lagging = LearnerLag { node: NodeId(3), behind: None };
+        assert_eq!(state(&RegistryStatus { lag: vec![describe_lagging], ..follower() }, &fine), "warning");
         let near = LearnerLag { node: NodeId(3), behind: Some(2) };
         assert_eq!(state(&RegistryStatus { lag: vec![near], ..follower() }, &fine), "ok");
-        let far = LearnerLag { node: NodeId(3), behind: Some(CAUGHT_UP + 1) };
+        let far = LearnerLag { node: NodeId(3), behind: Some(MAX_VOTER_LAG + 1) };
         let far = check(&RegistryStatus { lag: vec![far], ..follower() }, &fine, &hear(&none));
         assert_eq!(far.state, "warning");
         assert!(
@@ -259,7 +268,7 @@ mod tests {
 
     #[test]
     fn a_replica_that_does_not_follow_says_by_how_much_and_for_how_long() {
-        let lag = |seconds| Some(Lag { revisions: 7, lasts: Duration::from_secs(seconds) });
+        let lag = |seconds| Some(ReplicaLag { revisions: 7, duration: Duration::from_secs(seconds) });
         assert_eq!(replica(&follower(), None).state, "ok");
         assert_eq!(replica(&follower(), lag(4)).state, "ok");
         let check = replica(&follower(), lag(30));
@@ -271,10 +280,10 @@ mod tests {
 
     #[test]
     fn what_may_still_fail_is_counted() {
-        let judge = |count: u64, gone: &[u64], able| {
+        let judge = |count: u64, gone: &[u64], eligible| {
             let status = RegistryStatus { voters: (1..=count).map(NodeId).collect(), ..follower() };
             let gone = silent(gone);
-            let check = voters(&status, &Voters { silent: &gone, able, recover: RECOVER });
+            let check = voters(&status, &VoterHealth { unresponsive: &gone, eligible, recover: RECOVER });
             (check.state, check.cause.unwrap_or_default(), check.fix.unwrap_or_default())
         };
         assert_eq!(judge(3, &[], 3).0, "ok");

@@ -1,18 +1,22 @@
 //! Releases: which run, as far as they said.
 
-use super::{counted, listed, ok, warning};
-use crate::admin::api::Check;
+use super::{join_limited, ok, pluralize, warning};
+use crate::admin::api::CheckResult;
 use std::collections::BTreeMap;
 
 const NAME: &str = "releases";
 /// The most releases that are named.
-const MAX_NAMED: usize = 8;
+const MAX_LISTED: usize = 8;
 
 /// `own` is this gateway's, `workloads` counts sidecars by release, `peers` are linked clusters with theirs.
-pub(super) fn check(own: &str, workloads: &BTreeMap<String, usize>, peers: &[(String, String)]) -> Check {
+pub(super) fn check(
+    own: &str,
+    workloads: &BTreeMap<String, usize>,
+    peers: &[(String, String)],
+) -> CheckResult {
     let others = workloads.iter().filter(|(release, _)| *release != own);
     let mut different: Vec<String> =
-        others.map(|(release, &count)| format!("{release} at {}", counted(count, "sidecar"))).collect();
+        others.map(|(release, &count)| format!("{release} at {}", pluralize(count, "sidecar"))).collect();
     let others = peers.iter().filter(|(_, release)| release != own);
     different.extend(others.map(|(cluster, release)| format!("cluster {cluster} runs {release}")));
     if different.is_empty() {
@@ -21,12 +25,12 @@ pub(super) fn check(own: &str, workloads: &BTreeMap<String, usize>, peers: &[(St
             NAME,
             format!(
                 "{own}, as {} and {}",
-                counted(sidecars, "sidecar"),
-                counted(peers.len(), "linked cluster")
+                pluralize(sidecars, "sidecar"),
+                pluralize(peers.len(), "linked cluster")
             ),
         );
     }
-    let seen = format!("{own} here; {}", listed(different, MAX_NAMED, ", "));
+    let seen = format!("{own} here; {}", join_limited(different, MAX_LISTED, ", "));
     let cause = "an upgrade is under way, or was not finished; neighbouring releases work together";
     warning(NAME, seen, cause, "finish it: gateways first, then sidecars")
 }

@@ -1,49 +1,51 @@
 //! Whom the cluster trusts: a rotation that does not go on, roots that end, revocations that pile up.
 
-use super::{failed, ok, spell, warning};
-use crate::admin::api::Check;
-use crate::authority::Awaited;
+use super::{failed, format_rough_duration, ok, warning};
+use crate::admin::api::CheckResult;
+use crate::ca_rotation::RotationBlocker;
 use causeway_catalog::GATEWAY_REVOCATIONS;
 use causeway_model::Revocation;
 use std::time::{Duration, SystemTime};
 
 /// A root that ends within this time is to be replaced.
-const ROOT_NEAR: Duration = Duration::from_secs(30 * 24 * 3600);
+const ROOT_EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
 /// A step of a rotation that takes longer waits for somebody who does not come, in seconds.
-const STEP: u64 = 600;
+const MAX_STEP_SECS: u64 = 600;
 
 /// The rotation of roots: what its step waits for, which began at `since`; both unix times.
-pub(super) fn rotation(awaited: &[Awaited], since: Option<u64>, now: u64) -> Check {
+pub(super) fn rotation(awaited: &[RotationBlocker], since: Option<u64>, now: u64) -> CheckResult {
     const NAME: &str = "root rotation";
     let Some(since) = since else { return ok(NAME, "none under way") };
     let took = now.saturating_sub(since);
-    let seen = format!("under way, this step for {}", spell(Duration::from_secs(took)));
-    let held: Vec<String> = awaited.iter().filter_map(explain).collect();
-    if held.is_empty() || took <= STEP {
+    let seen = format!("under way, this step for {}", format_rough_duration(Duration::from_secs(took)));
+    let blockers: Vec<String> = awaited.iter().filter_map(describe_blocker).collect();
+    if blockers.is_empty() || took <= MAX_STEP_SECS {
         return ok(NAME, seen);
     }
     let fix = "`causeway gateways` and `causeway link list` show who is away; `causeway ca` shows the rotation, and its help how a step \
                is forced: whoever is away then is shut out until it joins again";
-    warning(NAME, seen, format!("it waits for {}", held.join("; and for ")), fix)
+    warning(NAME, seen, format!("it waits for {}", blockers.join("; and for ")), fix)
 }
 
 /// Whom a step waits for; a time that simply has to pass is no trouble.
-fn explain(awaited: &Awaited) -> Option<String> {
+fn describe_blocker(awaited: &RotationBlocker) -> Option<String> {
     match awaited {
-        Awaited::Members => Some(
+        RotationBlocker::Members => Some(
             "a gateway of this cluster, or sidecars of one, that does not have the announced root".to_owned(),
         ),
-        Awaited::Cluster(name) => Some(format!("cluster {name}, where not everybody has the announced root")),
-        Awaited::Renewals => Some(
+        RotationBlocker::Cluster(name) => {
+            Some(format!("cluster {name}, where not everybody has the announced root"))
+        }
+        RotationBlocker::Renewals => Some(
             "somebody who is connected with a certificate of the older root, and does not renew it"
                 .to_owned(),
         ),
-        Awaited::Time(_) => None,
+        RotationBlocker::Time(_) => None,
     }
 }
 
 /// A root certificate: of this cluster, or of the linked one that is named.
-pub(super) fn root(of: Option<&str>, expires: SystemTime, now: SystemTime) -> Check {
+pub(super) fn root(of: Option<&str>, expires: SystemTime, now: SystemTime) -> CheckResult {
     let name =
         of.map_or_else(|| "root certificate".to_owned(), |cluster| format!("root certificate of {cluster}"));
     let fix = of.map_or_else(
@@ -53,14 +55,18 @@ pub(super) fn root(of: Option<&str>, expires: SystemTime, now: SystemTime) -> Ch
     let Ok(left) = expires.duration_since(now) else {
         let ago = now.duration_since(expires).unwrap_or_default();
         let cause = "nothing that it signed is believed any more, or this gateway's clock is wrong";
-        return failed(name, format!("expired {} ago", spell(ago)), cause, fix);
+        return failed(name, format!("expired {} ago", format_rough_duration(ago)), cause, fix);
     };
-    let seen = format!("ends in {}", spell(left));
-    if left < ROOT_NEAR { warning(name, seen, "the root nears its end", fix) } else { ok(name, seen) }
+    let seen = format!("ends in {}", format_rough_duration(left));
+    if left < ROOT_EXPIRY_WARNING {
+        warning(name, seen, "the root nears its end", fix)
+    } else {
+        ok(name, seen)
+    }
 }
 
 /// How many certificates are refused by name.
-pub(super) fn revocations(count: usize) -> Check {
+pub(super) fn revocations(count: usize) -> CheckResult {
     const NAME: &str = "revocations";
     let most = Revocation::MAX_PER_DOMAIN - GATEWAY_REVOCATIONS;
     let seen = format!("{count} of at most {most}");
@@ -81,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_rotation_that_waits_for_long_says_for_whom() {
-        let waits = [Awaited::Members, Awaited::Cluster("phx".into())];
+        let waits = [RotationBlocker::Members, RotationBlocker::Cluster("phx".into())];
         assert_eq!(rotation(&[], None, 5_000).state, "ok");
         assert_eq!(rotation(&waits, Some(4_400), 5_000).state, "ok", "it has its time");
         let check = rotation(&waits, Some(4_000), 5_000);
@@ -94,9 +100,10 @@ mod tests {
             cause.contains("a gateway of this cluster") && cause.contains("; and for cluster phx"),
             "{cause}"
         );
-        let kept = rotation(&[Awaited::Time(90_000)], Some(4_000), 50_000);
+        let kept = rotation(&[RotationBlocker::Time(90_000)], Some(4_000), 50_000);
         assert_eq!(kept.state, "ok", "a time that has to pass is no trouble");
-        let renewals = rotation(&[Awaited::Renewals, Awaited::Time(90_000)], Some(4_000), 50_000);
+        let renewals =
+            rotation(&[RotationBlocker::Renewals, RotationBlocker::Time(90_000)], Some(4_000), 50_000);
         assert!(renewals.state == "warning" && renewals.cause.unwrap().contains("older root"));
     }
 

@@ -2,12 +2,12 @@
 
 mod schema;
 
-use super::faults::Faults;
-use super::kind::Kind;
-use super::plan::{Ground, Step};
-use causeway_catalog::{Catalog, CommandBody, Refusal, RemoveAccessPolicy, SetAccessPolicy, Witness};
-use causeway_model::{AccessPolicy, AccessTarget, Conditions, IssuerKeys, PolicyName};
-use causeway_token::Jwks;
+use super::kind::ResourceKind;
+use super::plan::{PlanContext, PlanStep};
+use super::validation::FieldErrors;
+use causeway_catalog::{Catalog, CommandBody, Precondition, Refusal, RemoveAccessPolicy, SetAccessPolicy};
+use causeway_jwt::Jwks;
+use causeway_model::{AccessConditions, AccessPolicy, AccessTarget, IssuerKeys, PolicyName};
 use serde::ser::Error;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Map, Value, json};
@@ -18,9 +18,9 @@ pub(super) struct AccessPolicyKind;
 /// What can be said of an access policy. It is written without what says nothing.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
-pub(super) struct AccessSpec(Arc<AccessPolicy>);
+pub(super) struct AccessPolicySpec(Arc<AccessPolicy>);
 
-impl Serialize for AccessSpec {
+impl Serialize for AccessPolicySpec {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut spec = serde_json::to_value(&self.0).map_err(S::Error::custom)?;
         for part in ["jwt", "rules"] {
@@ -44,10 +44,10 @@ fn prune(value: &mut Value) {
     }
 }
 
-impl Kind for AccessPolicyKind {
+impl ResourceKind for AccessPolicyKind {
     const NAME: &'static str = "AccessPolicy";
     const PLURAL: &'static str = "accesspolicies";
-    const ABOUT: &'static str = "Who may do what on a service, or on all of a namespace; once one is enforced there, nobody else may.";
+    const DESCRIPTION: &'static str = "Who may do what on a service, or on all of a namespace; once one is enforced there, nobody else may.";
     const EXAMPLE: &'static str = "\
 apiVersion: causeway/v1
 kind: AccessPolicy
@@ -66,15 +66,15 @@ spec:
 ";
 
     type Name = PolicyName;
-    type Spec = AccessSpec;
+    type Spec = AccessPolicySpec;
 
-    fn mistakes(AccessSpec(policy): &AccessSpec, faults: &mut Faults) {
+    fn validate(AccessPolicySpec(policy): &AccessPolicySpec, errors: &mut FieldErrors) {
         for (index, issuer) in policy.issuers().iter().enumerate() {
             // what an issuer publishes is looked at by the sidecars that ask for it: it may be others that reach it
             if let IssuerKeys::Written(set) = &issuer.keys
                 && let Err(error) = Jwks::parse(set.as_str())
             {
-                faults.add(&format!("spec.jwt[{index}].jwks"), None, "invalid-value", error.to_string());
+                errors.add(&format!("spec.jwt[{index}].jwks"), None, "invalid-value", error.to_string());
             }
         }
         if !policy.issuers().is_empty() {
@@ -82,10 +82,10 @@ spec:
         }
         for (index, rule) in policy.rules().iter().enumerate() {
             // a rule that denies by them would deny nobody
-            if rule.when.as_ref().is_some_and(Conditions::asks_for_claims) {
+            if rule.when.as_ref().is_some_and(AccessConditions::has_claims) {
                 let rule = "the policy believes nobody's tokens, so no request has claims: give spec.jwt, with the issuer and its keys (jwksUri), \
                             or leave claims out";
-                faults.add(&format!("spec.rules[{index}].when.claims"), None, "no-issuer", rule);
+                errors.add(&format!("spec.rules[{index}].when.claims"), None, "no-issuer", rule);
             }
         }
     }
@@ -94,8 +94,8 @@ spec:
         catalog.access_policies_after(after).take(limit).map(|(name, _)| name.clone()).collect()
     }
 
-    fn read(catalog: &Catalog, name: &PolicyName) -> Option<AccessSpec> {
-        catalog.access_policy(name).cloned().map(AccessSpec)
+    fn read(catalog: &Catalog, name: &PolicyName) -> Option<AccessPolicySpec> {
+        catalog.access_policy(name).cloned().map(AccessPolicySpec)
     }
 
     fn status(catalog: &Catalog, name: &PolicyName) -> Map<String, Value> {
@@ -109,28 +109,28 @@ spec:
     }
 
     fn steps(
-        _: &Ground,
+        _: &PlanContext,
         name: &PolicyName,
-        from: Option<&AccessSpec>,
-        to: &AccessSpec,
-        _: &mut Faults,
-    ) -> Vec<Step> {
-        let was = Witness::AccessPolicy(from.map(|from| from.0.clone()));
+        from: Option<&AccessPolicySpec>,
+        to: &AccessPolicySpec,
+        _: &mut FieldErrors,
+    ) -> Vec<PlanStep> {
+        let was = Precondition::AccessPolicy(from.map(|from| from.0.clone()));
         let path = match from {
-            Some(AccessSpec(from)) if from.service() != to.0.service() => "spec.service",
-            Some(AccessSpec(from)) if from.mode() != to.0.mode() => "spec.mode",
-            Some(AccessSpec(from)) if from.issuers() != to.0.issuers() => "spec.jwt",
+            Some(AccessPolicySpec(from)) if from.service() != to.0.service() => "spec.service",
+            Some(AccessPolicySpec(from)) if from.mode() != to.0.mode() => "spec.mode",
+            Some(AccessPolicySpec(from)) if from.issuers() != to.0.issuers() => "spec.jwt",
             Some(_) => "spec.rules",
             None => "spec.service",
         };
-        vec![Step::change(path, was, SetAccessPolicy { name: name.clone(), policy: to.0.clone() })]
+        vec![PlanStep::change(path, was, SetAccessPolicy { name: name.clone(), policy: to.0.clone() })]
     }
 
-    fn removal(name: PolicyName) -> CommandBody {
+    fn delete_command(name: PolicyName) -> CommandBody {
         RemoveAccessPolicy { name }.into()
     }
 
-    fn missing(name: PolicyName) -> Refusal {
+    fn not_found(name: PolicyName) -> Refusal {
         Refusal::AccessPolicyUnknown { name }
     }
 }
@@ -164,15 +164,15 @@ mod tests {
     fn what_says_nothing_is_left_out() {
         let short = json!({ "service": "pay.shop", "mode": "enforce", "rules": [{ "action": "allow", "to": [{ "ports": [80] }] }] });
         for spec in [short, full(), json!({ "service": "*.shop", "mode": "enforce", "rules": [] })] {
-            let read: AccessSpec = serde_json::from_value(spec.clone()).unwrap();
+            let read: AccessPolicySpec = serde_json::from_value(spec.clone()).unwrap();
             assert_eq!(serde_json::to_value(&read).unwrap(), spec);
         }
     }
 
     #[test]
     fn the_schema_has_the_fields_that_are_read() {
-        let spec: AccessSpec = serde_json::from_value(full()).unwrap();
-        let schema = schemars::schema_for!(AccessSpec).to_value();
+        let spec: AccessPolicySpec = serde_json::from_value(full()).unwrap();
+        let schema = schemars::schema_for!(AccessPolicySpec).to_value();
         has_fields_of(&schema, &serde_json::to_value(&spec).unwrap(), "spec");
     }
 }

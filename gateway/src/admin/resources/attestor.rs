@@ -2,13 +2,13 @@
 
 mod schema;
 
-use super::faults::Faults;
-use super::kind::Kind;
-use super::plan::{Ground, Step};
-use causeway_catalog::{Catalog, CommandBody, Refusal, RemoveAttestor, SetAttestor, Witness};
-use causeway_issuers::certificates;
+use super::kind::ResourceKind;
+use super::plan::{PlanContext, PlanStep};
+use super::validation::FieldErrors;
+use causeway_catalog::{Catalog, CommandBody, Precondition, Refusal, RemoveAttestor, SetAttestor};
+use causeway_jwks::parse_certificates;
+use causeway_jwt::Jwks;
 use causeway_model::{Attestor, KeySource, Label, Platform, PlatformKeys};
-use causeway_token::Jwks;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::sync::Arc;
@@ -20,10 +20,10 @@ pub(super) struct AttestorKind;
 #[serde(transparent)]
 pub(super) struct AttestorSpec(Arc<Attestor>);
 
-impl Kind for AttestorKind {
+impl ResourceKind for AttestorKind {
     const NAME: &'static str = "Attestor";
     const PLURAL: &'static str = "attestors";
-    const ABOUT: &'static str = "A platform by whose word workloads join without a token (causeway sidecar --join-with), and what they \
+    const DESCRIPTION: &'static str = "A platform by whose word workloads join without a token (causeway sidecar --join-with), and what they \
                                  may serve.";
     const EXAMPLE: &'static str = "\
 apiVersion: causeway/v1
@@ -61,14 +61,14 @@ spec:
     }
 
     fn steps(
-        _: &Ground,
+        _: &PlanContext,
         name: &Label,
         from: Option<&AttestorSpec>,
         to: &AttestorSpec,
-        faults: &mut Faults,
-    ) -> Vec<Step> {
-        check_keys(&to.0.platform, faults);
-        let was = Witness::Attestor(from.map(|from| from.0.clone()));
+        errors: &mut FieldErrors,
+    ) -> Vec<PlanStep> {
+        check_keys(&to.0.platform, errors);
+        let was = Precondition::Attestor(from.map(|from| from.0.clone()));
         let path = match from {
             Some(AttestorSpec(from)) if from.platform == to.0.platform => "spec.allow",
             _ => match to.0.platform {
@@ -79,30 +79,30 @@ spec:
                 Platform::Azure(_) => "spec.azure",
             },
         };
-        vec![Step::change(path, was, SetAttestor { name: name.clone(), attestor: to.0.clone() })]
+        vec![PlanStep::change(path, was, SetAttestor { name: name.clone(), attestor: to.0.clone() })]
     }
 
-    fn removal(name: Label) -> CommandBody {
+    fn delete_command(name: Label) -> CommandBody {
         RemoveAttestor { name }.into()
     }
 
-    fn missing(name: Label) -> Refusal {
+    fn not_found(name: Label) -> Refusal {
         Refusal::AttestorUnknown { name }
     }
 }
 
 /// Looks at the keys by which the word of `platform` is verified.
-fn check_keys(platform: &Platform, faults: &mut Faults) {
+fn check_keys(platform: &Platform, errors: &mut FieldErrors) {
     let name = platform.name();
     let (field, pem) = match platform {
         Platform::Oci(identities) => ("certificateAuthority", &identities.certificate_authority),
         Platform::Aws(documents) => ("certificates", &documents.certificates),
         Platform::Kubernetes(issuer) | Platform::Gcp(issuer) | Platform::Azure(issuer) => {
             match &issuer.keys {
-                PlatformKeys::Written(keys) => {
+                PlatformKeys::Inline(keys) => {
                     if let Err(error) = Jwks::parse(&keys.as_value().to_string()) {
                         // a private key may stand there
-                        faults.add(&format!("spec.{name}.jwks"), None, error.reason(), error.to_string());
+                        errors.add(&format!("spec.{name}.jwks"), None, error.reason(), error.to_string());
                     }
                     return;
                 }
@@ -113,9 +113,9 @@ fn check_keys(platform: &Platform, faults: &mut Faults) {
             }
         }
     };
-    if let Err(cause) = certificates(pem.as_str().as_bytes()) {
+    if let Err(cause) = parse_certificates(pem.as_str().as_bytes()) {
         let cause = format!("the certificates cannot be read: {cause}");
-        faults.add(&format!("spec.{name}.{field}"), None, "invalid-value", cause);
+        errors.add(&format!("spec.{name}.{field}"), None, "invalid-value", cause);
     }
 }
 

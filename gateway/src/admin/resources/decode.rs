@@ -2,10 +2,10 @@
 //!
 //! serde stops at the first mistake. What it stumbled over is taken away, and it reads the rest again.
 
-use super::faults::{Faults, MAX_IN_DOCUMENT, meant};
-use super::forms;
+use super::format_hints;
+use super::validation::{FieldErrors, MAX_ERRORS_PER_DOCUMENT, did_you_mean};
 use crate::admin::api::API_VERSION;
-use crate::admin::extract::plain_types;
+use crate::admin::extract::simplify_type_names;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -13,7 +13,7 @@ use serde_path_to_error::Segment;
 use std::collections::BTreeMap;
 
 /// A document before anything of its kind is known.
-pub(super) struct Envelope {
+pub(super) struct DocumentEnvelope {
     pub(super) kind: String,
     pub(super) name: String,
     pub(super) spec: Value,
@@ -22,7 +22,7 @@ pub(super) struct Envelope {
 /// The fields of every document; that they are there is checked afterwards, all at once.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Fields {
+struct EnvelopeFields {
     #[serde(rename = "apiVersion")]
     _api_version: Option<String>,
     #[serde(rename = "kind")]
@@ -37,39 +37,39 @@ struct Fields {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Named {
+struct MetadataFields {
     #[serde(rename = "name")]
     _name: Option<String>,
 }
 
 /// What every document has. A document with mistakes is read as far as it goes.
-pub(super) fn envelope(document: &Value, faults: &mut Faults) -> Option<Envelope> {
+pub(super) fn envelope(document: &Value, errors: &mut FieldErrors) -> Option<DocumentEnvelope> {
     let text = |value: Option<&Value>| value.and_then(Value::as_str).map(str::to_owned);
     let (kind, name) = (text(document.get("kind")), text(document.pointer("/metadata/name")));
-    faults.about(kind.as_deref(), name.as_deref());
+    errors.set_resource(kind.as_deref(), name.as_deref());
     if !document.is_object() {
         let rule = "a document is a mapping with apiVersion, kind, metadata and spec";
-        faults.add("", Some(document), "invalid-value", rule);
+        errors.add("", Some(document), "invalid-value", rule);
         return None;
     }
-    recover::<Fields>(document, "", faults);
+    decode_with_recovery::<EnvelopeFields>(document, "", errors);
     match document.get("apiVersion") {
         Some(Value::String(version)) if version == API_VERSION => {}
         // what is no text was told above
         Some(version) if !version.is_string() && !version.is_null() => {}
         version => {
-            faults.add("apiVersion", version, "api-version", format!("write `apiVersion: {API_VERSION}`"))
+            errors.add("apiVersion", version, "api-version", format!("write `apiVersion: {API_VERSION}`"))
         }
     }
     if is_missing(document, "kind") {
-        faults.add("kind", None, "missing-field", "say what it is, for example `kind: Export`");
+        errors.add("kind", None, "missing-field", "say what it is, for example `kind: Export`");
     }
     let metadata = document.get("metadata").filter(|metadata| metadata.is_object());
     if let Some(metadata) = metadata {
-        recover::<Named>(metadata, "metadata", faults);
+        decode_with_recovery::<MetadataFields>(metadata, "metadata", errors);
     }
     if is_missing(document, "metadata") || metadata.is_some_and(|metadata| is_missing(metadata, "name")) {
-        faults.add(
+        errors.add(
             "metadata.name",
             None,
             "missing-field",
@@ -77,7 +77,11 @@ pub(super) fn envelope(document: &Value, faults: &mut Faults) -> Option<Envelope
         );
     }
     let spec = document.get("spec").filter(|spec| spec.is_object()).cloned();
-    Some(Envelope { kind: kind?, name: name?, spec: spec.unwrap_or_else(|| Value::Object(Map::new())) })
+    Some(DocumentEnvelope {
+        kind: kind?,
+        name: name?,
+        spec: spec.unwrap_or_else(|| Value::Object(Map::new())),
+    })
 }
 
 fn is_missing(value: &Value, field: &str) -> bool {
@@ -85,40 +89,44 @@ fn is_missing(value: &Value, field: &str) -> bool {
 }
 
 /// `value`, which stands at `root`, as a `T`; nothing when it has mistakes.
-pub(super) fn decode<T: DeserializeOwned>(value: &Value, root: &str, faults: &mut Faults) -> Option<T> {
-    let (decoded, mistakes) = recover(value, root, faults);
-    decoded.filter(|_| mistakes == 0)
+pub(super) fn decode<T: DeserializeOwned>(value: &Value, root: &str, errors: &mut FieldErrors) -> Option<T> {
+    let (decoded, error_count) = decode_with_recovery(value, root, errors);
+    decoded.filter(|_| error_count == 0)
 }
 
 /// What is left of `value` as a `T` without what is wrong, and how many mistakes that were.
-fn recover<T: DeserializeOwned>(value: &Value, root: &str, faults: &mut Faults) -> (Option<T>, usize) {
-    let mut left = value.clone();
-    let mut gone = Gone::default();
-    let mut told: Vec<String> = Vec::new();
-    for mistakes in 0..MAX_IN_DOCUMENT {
-        let error = match serde_path_to_error::deserialize(&left) {
-            Ok(decoded) => return (Some(decoded), mistakes),
+fn decode_with_recovery<T: DeserializeOwned>(
+    value: &Value,
+    root: &str,
+    errors: &mut FieldErrors,
+) -> (Option<T>, usize) {
+    let mut remaining = value.clone();
+    let mut removed = RemovedItems::default();
+    let mut reported: Vec<String> = Vec::new();
+    for error_count in 0..MAX_ERRORS_PER_DOCUMENT {
+        let error = match serde_path_to_error::deserialize(&remaining) {
+            Ok(decoded) => return (Some(decoded), error_count),
             Err(error) => error,
         };
-        let steps: Vec<Step> = error.path().iter().filter_map(Step::of).collect();
-        let (found, cut) = gone.cut(&mut left, &steps);
-        let said = error.inner().to_string();
-        let path = place(&join(root, &found), &said);
+        let steps: Vec<JsonPathStep> = error.path().iter().filter_map(JsonPathStep::from_segment).collect();
+        let (found, cut) = removed.remove(&mut remaining, &steps);
+        let message = error.inner().to_string();
+        let path = error_path(&format_path(root, &found), &message);
         // a list without its wrong items may be wrong itself, and a field that was taken away is missing
-        if !told.iter().any(|earlier| is_at_or_below(earlier, &path)) {
-            tell(faults, &path, cut.as_ref(), &said);
-            told.push(path);
+        if !reported.iter().any(|earlier| is_at_or_below(earlier, &path)) {
+            report_error(errors, &path, cut.as_ref(), &message);
+            reported.push(path);
         }
         if cut.is_none() {
-            return (None, mistakes + 1);
+            return (None, error_count + 1);
         }
     }
-    (None, MAX_IN_DOCUMENT)
+    (None, MAX_ERRORS_PER_DOCUMENT)
 }
 
 /// Where the mistake is of which serde says `said` at `path`: a field that is missing is no step of the path.
-fn place(path: &str, said: &str) -> String {
-    let field = said.strip_prefix("missing field `").and_then(|rest| rest.split('`').next());
+fn error_path(path: &str, message: &str) -> String {
+    let field = message.strip_prefix("missing field `").and_then(|rest| rest.split('`').next());
     match field {
         Some(field) if path.is_empty() => field.to_owned(),
         Some(field) => format!("{path}.{field}"),
@@ -131,43 +139,47 @@ fn is_at_or_below(path: &str, above: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || above.is_empty() || rest.starts_with(['.', '[']))
 }
 
-fn tell(faults: &mut Faults, path: &str, value: Option<&Value>, said: &str) {
-    let quoted: Vec<&str> = said.split('`').skip(1).step_by(2).collect();
+fn report_error(errors: &mut FieldErrors, path: &str, value: Option<&Value>, message: &str) {
+    let quoted: Vec<&str> = message.split('`').skip(1).step_by(2).collect();
     match quoted.split_first() {
-        Some((field, known)) if said.starts_with("unknown field ") => {
+        Some((field, known)) if message.starts_with("unknown field ") => {
             let have = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-            let rule =
-                format!("there is no field {field:?} here{}; the fields are: {have}", meant(field, known));
+            let rule = format!(
+                "there is no field {field:?} here{}; the fields are: {have}",
+                did_you_mean(field, known)
+            );
             // what stands there may be a secret that belongs under another name
-            faults.add(path, None, "unknown-field", rule);
+            errors.add(path, None, "unknown-field", rule);
         }
-        Some((word, known)) if said.starts_with("unknown variant ") => {
-            let rule = format!("{word:?} is not one of {}{}", known.join(", "), meant(word, known));
-            faults.add(path, value, "invalid-value", rule);
+        Some((word, known)) if message.starts_with("unknown variant ") => {
+            let rule = format!("{word:?} is not one of {}{}", known.join(", "), did_you_mean(word, known));
+            errors.add(path, value, "invalid-value", rule);
         }
-        _ if said.starts_with("missing field ") => {
-            faults.add(path, None, "missing-field", "it has to be given")
+        _ if message.starts_with("missing field ") => {
+            errors.add(path, None, "missing-field", "it has to be given")
         }
         _ => {
-            let plain = plain_types(said);
-            let form =
-                plain.ends_with("expected text").then(|| forms::text_at(faults.kind()?, path)).flatten();
-            faults.add(path, value, "invalid-value", form.unwrap_or(plain));
+            let plain = simplify_type_names(message);
+            let form = plain
+                .ends_with("expected text")
+                .then(|| format_hints::string_hint(errors.kind()?, path))
+                .flatten();
+            errors.add(path, value, "invalid-value", form.unwrap_or(plain));
         }
     }
 }
 
 /// A step on the way to a value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Step {
+enum JsonPathStep {
     Key(String),
     /// The key that says which of several forms a mapping has.
     Variant(String),
     Index(usize),
 }
 
-impl Step {
-    fn of(segment: &Segment) -> Option<Self> {
+impl JsonPathStep {
+    fn from_segment(segment: &Segment) -> Option<Self> {
         match segment {
             Segment::Map { key } => Some(Self::Key(key.clone())),
             Segment::Enum { variant } => Some(Self::Variant(variant.clone())),
@@ -178,12 +190,12 @@ impl Step {
 }
 
 /// `root` and the steps from there as text.
-fn join(root: &str, steps: &[Step]) -> String {
+fn format_path(root: &str, steps: &[JsonPathStep]) -> String {
     let mut path = root.to_owned();
     for step in steps {
         match step {
-            Step::Index(index) => path.push_str(&format!("[{index}]")),
-            Step::Key(key) | Step::Variant(key) => {
+            JsonPathStep::Index(index) => path.push_str(&format!("[{index}]")),
+            JsonPathStep::Key(key) | JsonPathStep::Variant(key) => {
                 if !path.is_empty() {
                     path.push('.');
                 }
@@ -196,73 +208,81 @@ fn join(root: &str, steps: &[Step]) -> String {
 
 /// What was taken out of lists, so that what is left there is told with the place it had.
 #[derive(Default)]
-struct Gone(BTreeMap<Vec<Step>, Vec<usize>>);
+struct RemovedItems(BTreeMap<Vec<JsonPathStep>, Vec<usize>>);
 
-impl Gone {
+impl RemovedItems {
     /// Takes the value at `steps` out of `left`, or the nearest to it on the way there: with the place that it had at first.
     /// Nothing is taken when there is nothing but `left` itself.
-    fn cut(&mut self, left: &mut Value, steps: &[Step]) -> (Vec<Step>, Option<Value>) {
-        let (mut at, mut reach) = (&*left, 0);
+    fn remove(
+        &mut self,
+        remaining: &mut Value,
+        steps: &[JsonPathStep],
+    ) -> (Vec<JsonPathStep>, Option<Value>) {
+        let (mut at, mut reach) = (&*remaining, 0);
         while let Some(next) = steps.get(reach).and_then(|step| child(at, step)) {
             (at, reach) = (next, reach + 1);
         }
-        let (place, value) = (self.places(&steps[..reach]), at.clone());
+        let (original_path, value) = (self.original_steps(&steps[..reach]), at.clone());
         // a mapping that says which form it has is nothing without that
-        let end = steps[..reach].iter().rposition(|step| !matches!(step, Step::Variant(_)));
-        let Some((last, way)) = end.and_then(|end| steps[..=end].split_last()) else { return (place, None) };
-        let Some(parent) = way.iter().try_fold(left, child_mut) else { return (place, None) };
+        let end = steps[..reach].iter().rposition(|step| !matches!(step, JsonPathStep::Variant(_)));
+        let Some((last, way)) = end.and_then(|end| steps[..=end].split_last()) else {
+            return (original_path, None);
+        };
+        let Some(parent) = way.iter().try_fold(remaining, child_mut) else { return (original_path, None) };
         match (parent, last) {
-            (Value::Object(map), Step::Key(key)) => {
+            (Value::Object(map), JsonPathStep::Key(key)) => {
                 map.remove(key);
             }
-            (Value::Array(list), Step::Index(index)) if *index < list.len() => {
+            (Value::Array(list), JsonPathStep::Index(index)) if *index < list.len() => {
                 list.remove(*index);
-                let around = self.places(way);
-                let original = self.original(&around, *index);
-                self.0.entry(around).or_default().push(original);
+                let around = self.original_steps(way);
+                let original_index = self.original_index(&around, *index);
+                self.0.entry(around).or_default().push(original_index);
             }
-            _ => return (place, None),
+            _ => return (original_path, None),
         }
-        (place, Some(value))
+        (original_path, Some(value))
     }
 
     /// The steps as they were before anything was taken.
-    fn places(&self, steps: &[Step]) -> Vec<Step> {
-        let mut places = Vec::new();
+    fn original_steps(&self, steps: &[JsonPathStep]) -> Vec<JsonPathStep> {
+        let mut original_steps = Vec::new();
         for step in steps {
-            places.push(match step {
-                Step::Index(index) => Step::Index(self.original(&places, *index)),
+            original_steps.push(match step {
+                JsonPathStep::Index(index) => {
+                    JsonPathStep::Index(self.original_index(&original_steps, *index))
+                }
                 other => other.clone(),
             });
         }
-        places
+        original_steps
     }
 
     /// The place that the item had, which is the `index`th now, in the list at `place`.
-    fn original(&self, place: &[Step], index: usize) -> usize {
-        let mut gone = self.0.get(place).cloned().unwrap_or_default();
-        gone.sort_unstable();
-        gone.iter().fold(index, |at, &taken| if taken <= at { at + 1 } else { at })
+    fn original_index(&self, list_path: &[JsonPathStep], index: usize) -> usize {
+        let mut removed = self.0.get(list_path).cloned().unwrap_or_default();
+        removed.sort_unstable();
+        removed.iter().fold(index, |at, &taken| if taken <= at { at + 1 } else { at })
     }
 }
 
-fn child<'a>(value: &'a Value, step: &Step) -> Option<&'a Value> {
+fn child<'a>(value: &'a Value, step: &JsonPathStep) -> Option<&'a Value> {
     match step {
-        Step::Key(key) | Step::Variant(key) => value.as_object()?.get(key),
-        Step::Index(index) => value.as_array()?.get(*index),
+        JsonPathStep::Key(key) | JsonPathStep::Variant(key) => value.as_object()?.get(key),
+        JsonPathStep::Index(index) => value.as_array()?.get(*index),
     }
 }
 
-fn child_mut<'a>(value: &'a mut Value, step: &Step) -> Option<&'a mut Value> {
+fn child_mut<'a>(value: &'a mut Value, step: &JsonPathStep) -> Option<&'a mut Value> {
     match step {
-        Step::Key(key) | Step::Variant(key) => value.as_object_mut()?.get_mut(key),
-        Step::Index(index) => value.as_array_mut()?.get_mut(*index),
+        JsonPathStep::Key(key) | JsonPathStep::Variant(key) => value.as_object_mut()?.get_mut(key),
+        JsonPathStep::Index(index) => value.as_array_mut()?.get_mut(*index),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::faults::Found;
+    use super::super::validation::ValidationReport;
     use super::*;
     use proptest::prelude::*;
     use serde_json::json;
@@ -291,16 +311,16 @@ mod tests {
         MuchOf(u8),
     }
 
-    fn told<T>(read: impl FnOnce(&mut Faults) -> T) -> (T, Vec<(String, String)>) {
-        let mut faults = Faults::new(0);
-        let value = read(&mut faults);
-        let mut found = Found::default();
-        found.add(faults);
-        (value, found.mistakes.into_iter().map(|mistake| (mistake.path, mistake.rule)).collect())
+    fn reported<T>(read: impl FnOnce(&mut FieldErrors) -> T) -> (T, Vec<(String, String)>) {
+        let mut errors = FieldErrors::new(0);
+        let value = read(&mut errors);
+        let mut found = ValidationReport::default();
+        found.add(errors);
+        (value, found.errors.into_iter().map(|mistake| (mistake.path, mistake.rule)).collect())
     }
 
     fn paths(value: &Value) -> Vec<String> {
-        let (decoded, told) = told(|faults| decode::<Plate>(value, "spec", faults));
+        let (decoded, told) = reported(|errors| decode::<Plate>(value, "spec", errors));
         assert_eq!(decoded.is_some(), told.is_empty(), "{told:?}");
         told.into_iter().map(|(path, _)| path).collect()
     }
@@ -325,7 +345,7 @@ mod tests {
     #[test]
     fn a_slip_in_a_name_is_answered_with_the_name() {
         let (_, told) =
-            told(|faults| decode::<Plate>(&json!({ "sizes": 3, "side": "emtpy" }), "spec", faults));
+            reported(|errors| decode::<Plate>(&json!({ "sizes": 3, "side": "emtpy" }), "spec", errors));
         let rules: Vec<&str> = told.iter().map(|(_, rule)| rule.as_str()).collect();
         assert!(rules.iter().any(|rule| rule.contains("did you mean \"size\"?")), "{rules:?}");
         assert!(rules.iter().any(|rule| rule.contains("did you mean \"empty\"?")), "{rules:?}");
@@ -333,7 +353,7 @@ mod tests {
 
     #[test]
     fn what_every_document_has_is_asked_for_at_once() {
-        let (read, told) = told(|faults| envelope(&json!({ "metadata": {}, "specs": {} }), faults));
+        let (read, told) = reported(|errors| envelope(&json!({ "metadata": {}, "specs": {} }), errors));
         assert!(read.is_none());
         let mut paths: Vec<String> = told.into_iter().map(|(path, _)| path).collect();
         paths.sort();
@@ -345,7 +365,7 @@ mod tests {
         let document = json!({
             "apiVersion": "causeway/v1", "kind": "Export", "metadata": { "name": "a.b" }, "status": { "x": 1 }
         });
-        let (read, told) = told(|faults| envelope(&document, faults));
+        let (read, told) = reported(|errors| envelope(&document, errors));
         assert!(told.is_empty(), "{told:?}");
         assert_eq!(read.map(|read| (read.kind, read.name)), Some(("Export".into(), "a.b".into())));
     }
@@ -369,10 +389,10 @@ mod tests {
     proptest! {
         #[test]
         fn whatever_comes_is_read_or_told(value in any_json()) {
-            let (decoded, told) = told(|faults| decode::<Plate>(&value, "spec", faults));
-            prop_assert_eq!(decoded.is_some(), told.is_empty());
+            let (decoded, reported) = reported(|errors| decode::<Plate>(&value, "spec", errors));
+            prop_assert_eq!(decoded.is_some(), reported.is_empty());
             prop_assert_eq!(decoded.is_some(), serde_json::from_value::<Plate>(value.clone()).is_ok());
-            let _ = self::told(|faults| envelope(&value, faults).is_some());
+            let _ = self::reported(|errors| envelope(&value, errors).is_some());
         }
     }
 }

@@ -1,11 +1,13 @@
 //! `Export`: to whom a service is offered.
 
-use super::faults::Faults;
-use super::kind::Kind;
-use super::plan::{Ground, Step};
-use super::text::Text;
-use crate::admin::exports::clusters;
-use causeway_catalog::{Bound, Catalog, CommandBody, DefineService, ExportTo, Refusal, Unexport, Witness};
+use super::kind::ResourceKind;
+use super::plan::{PlanContext, PlanStep};
+use super::string_values::AsString;
+use super::validation::FieldErrors;
+use crate::admin::exports::target_clusters;
+use causeway_catalog::{
+    Catalog, CatalogLimit, CommandBody, DefineService, ExportTo, Precondition, Refusal, Unexport,
+};
 use causeway_model::{ClusterName, PortSet, ServiceHandle, ServiceName};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::Error;
@@ -19,21 +21,21 @@ use std::str::FromStr;
 pub(super) struct ExportKind;
 
 /// What stands for every linked cluster.
-const EVERYBODY: &str = "*";
+const ALL_CLUSTERS: &str = "*";
 
 /// What can be said of an export.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct ExportSpec {
     /// The clusters that it is offered to, linked or not yet; ["*"] is every linked cluster, now and later.
-    to: Targets,
+    to: ExportTargets,
 }
 
 /// To whom, as documents write it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Targets(ExportTo);
+struct ExportTargets(ExportTo);
 
-impl Default for Targets {
+impl Default for ExportTargets {
     fn default() -> Self {
         Self(ExportTo::All)
     }
@@ -41,49 +43,49 @@ impl Default for Targets {
 
 /// A cluster, or every one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Target {
-    Everybody,
+enum ExportTarget {
+    All,
     Cluster(ClusterName),
 }
 
-impl FromStr for Target {
+impl FromStr for ExportTarget {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if text == EVERYBODY {
-            return Ok(Self::Everybody);
+        if text == ALL_CLUSTERS {
+            return Ok(Self::All);
         }
         text.parse().map(Self::Cluster).map_err(|error| format!("{error}; \"*\" is every linked cluster"))
     }
 }
 
-impl fmt::Display for Target {
+impl fmt::Display for ExportTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Everybody => f.write_str(EVERYBODY),
+            Self::All => f.write_str(ALL_CLUSTERS),
             Self::Cluster(name) => name.fmt(f),
         }
     }
 }
 
-impl Serialize for Targets {
+impl Serialize for ExportTargets {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(clusters(&self.0))
+        serializer.collect_seq(target_clusters(&self.0))
     }
 }
 
-impl<'de> Deserialize<'de> for Targets {
+impl<'de> Deserialize<'de> for ExportTargets {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let named = Vec::<Text<Target>>::deserialize(deserializer)?;
+        let named = Vec::<AsString<ExportTarget>>::deserialize(deserializer)?;
         let clusters: BTreeSet<ClusterName> = named
             .iter()
-            .filter_map(|Text(target)| match target {
-                Target::Everybody => None,
-                Target::Cluster(name) => Some(name.clone()),
+            .filter_map(|AsString(target)| match target {
+                ExportTarget::All => None,
+                ExportTarget::Cluster(name) => Some(name.clone()),
             })
             .collect();
-        let everybody = named.iter().any(|Text(target)| *target == Target::Everybody);
-        match (everybody, clusters.is_empty()) {
+        let has_wildcard = named.iter().any(|AsString(target)| *target == ExportTarget::All);
+        match (has_wildcard, clusters.is_empty()) {
             (true, true) => Ok(Self(ExportTo::All)),
             (false, false) => Ok(Self(ExportTo::Clusters(clusters))),
             (true, false) => {
@@ -96,26 +98,26 @@ impl<'de> Deserialize<'de> for Targets {
     }
 }
 
-impl JsonSchema for Targets {
+impl JsonSchema for ExportTargets {
     fn schema_name() -> Cow<'static, str> {
         "clusters".into()
     }
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        let cluster = Text::<ClusterName>::json_schema(generator);
+        let cluster = AsString::<ClusterName>::json_schema(generator);
         json_schema!({
             "type": "array",
-            "items": { "anyOf": [cluster, { "const": EVERYBODY }] },
+            "items": { "anyOf": [cluster, { "const": ALL_CLUSTERS }] },
             "minItems": 1,
-            "maxItems": Bound::ExportClusters.limit(),
+            "maxItems": CatalogLimit::ExportClusters.limit(),
         })
     }
 }
 
-impl Kind for ExportKind {
+impl ResourceKind for ExportKind {
     const NAME: &'static str = "Export";
     const PLURAL: &'static str = "exports";
-    const ABOUT: &'static str =
+    const DESCRIPTION: &'static str =
         "A service of this cluster that is offered to linked clusters. Its name is the service's.";
     const EXAMPLE: &'static str = "\
 apiVersion: causeway/v1
@@ -135,7 +137,7 @@ spec:
     }
 
     fn read(catalog: &Catalog, name: &ServiceName) -> Option<ExportSpec> {
-        catalog.export_of(name).map(|export| ExportSpec { to: Targets(export.to.clone()) })
+        catalog.export_of(name).map(|export| ExportSpec { to: ExportTargets(export.to.clone()) })
     }
 
     fn status(catalog: &Catalog, name: &ServiceName) -> Map<String, Value> {
@@ -153,31 +155,36 @@ spec:
     }
 
     fn steps(
-        ground: &Ground,
+        context: &PlanContext,
         name: &ServiceName,
         from: Option<&ExportSpec>,
         to: &ExportSpec,
-        _: &mut Faults,
-    ) -> Vec<Step> {
-        let was = |to: Option<&ExportTo>| Witness::Export(to.cloned());
+        _: &mut FieldErrors,
+    ) -> Vec<PlanStep> {
+        let was = |to: Option<&ExportTo>| Precondition::Export(to.cloned());
         let export = |before, to: ExportTo| {
             let handle = ServiceHandle(rand::random_range(1..=u64::MAX));
-            Step::change("spec.to", before, causeway_catalog::Export { service: name.clone(), handle, to })
+            PlanStep::change(
+                "spec.to",
+                before,
+                causeway_catalog::Export { service: name.clone(), handle, to },
+            )
         };
         let known = from.map(|from| &from.to.0);
         let (Some(ExportTo::Clusters(from)), ExportTo::Clusters(to)) = (known, &to.to.0) else {
             // documents come in any order: what is exported before it exists is a service without ports until then
             let service = || DefineService { service: name.clone(), ports: PortSet::default() };
-            let mention =
-                ground.catalog.service(name).is_none() && !ground.brings("Service", &name.to_string());
-            let mention = mention.then(|| Step::change("metadata.name", Witness::Service(None), service()));
-            return mention.into_iter().chain([export(was(known), to.to.0.clone())]).collect();
+            let placeholder = context.catalog.service(name).is_none()
+                && !context.batch_contains("Service", &name.to_string());
+            let placeholder = placeholder
+                .then(|| PlanStep::change("metadata.name", Precondition::Service(None), service()));
+            return placeholder.into_iter().chain([export(was(known), to.to.0.clone())]).collect();
         };
         // an export adds to the clusters that were named before; the handle stays as long as one of them is left
         let new: BTreeSet<ClusterName> = to.difference(from).cloned().collect();
         let old: BTreeSet<ClusterName> = from.difference(to).cloned().collect();
         let unexport = |before, from| {
-            Step::change("spec.to", before, Unexport { service: name.clone(), from: Some(from) })
+            PlanStep::change("spec.to", before, Unexport { service: name.clone(), from: Some(from) })
         };
         match (new.is_empty(), old.is_empty()) {
             (true, true) => Vec::new(),
@@ -195,11 +202,11 @@ spec:
         }
     }
 
-    fn removal(service: ServiceName) -> CommandBody {
+    fn delete_command(service: ServiceName) -> CommandBody {
         Unexport { service, from: None }.into()
     }
 
-    fn missing(service: ServiceName) -> Refusal {
+    fn not_found(service: ServiceName) -> Refusal {
         Refusal::NotExported { service }
     }
 }

@@ -1,16 +1,16 @@
 //! `Link`: how the services of a linked cluster are used, and the token that makes a link that does not stand yet.
 
-use super::faults::Faults;
-use super::kind::Kind;
-use super::plan::{Deed, Ground, Step};
-use super::text::{Seconds, Text};
+use super::kind::ResourceKind;
+use super::plan::{PlanContext, PlanStep, StepAction};
+use super::string_values::{AsString, WholeSeconds};
+use super::validation::FieldErrors;
 use crate::links::LinkError;
 use causeway_catalog::{
-    Bound, Catalog, CommandBody, LinkIntent, MergeRule, PauseLink, Refusal, RemoveLink, SetLinkPolicy,
-    StalePolicy, Witness,
+    Catalog, CatalogLimit, CommandBody, LinkPrecondition, MergeRule, PauseLink, Precondition, Refusal,
+    RemoveLink, SetLinkPolicy, StalePolicy,
 };
 use causeway_model::{ClusterName, Label};
-use causeway_wire::token::LinkToken;
+use causeway_wire::join_token::LinkToken;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -22,19 +22,19 @@ use std::fmt;
 pub(super) struct LinkKind;
 
 /// Where the token stands.
-const TOKEN: &str = "spec.token";
+const TOKEN_PATH: &str = "spec.token";
 /// What stands for all namespaces.
-const ALL: &str = "*";
+const ALL_NAMESPACES: &str = "*";
 
 /// What can be said of a link.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct LinkSpec {
     /// Namespaces in which the peer's services join local ones of the same name; "*" is all of them, [] is none.
-    merge_namespaces: Merge,
+    merge_namespaces: MergeSpec,
     /// What becomes of the peer's services while the link is silent: they are used when nobody else offers them (serve-last),
     /// so for a while and then not at all (ejectAfter), or not at all (fence).
-    stale: Stale,
+    stale: StaleSpec,
     /// Whether services are not shared over it for now.
     paused: bool,
     /// Whether traffic between this peer and others may pass through this cluster, and traffic of this cluster through the peer. It must
@@ -49,77 +49,81 @@ pub(super) struct LinkSpec {
 
 /// Where services merge, as documents write it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Merge(MergeRule);
+struct MergeSpec(MergeRule);
 
-impl Default for Merge {
+impl Default for MergeSpec {
     fn default() -> Self {
         Self(MergeRule::All)
     }
 }
 
-impl Serialize for Merge {
+impl Serialize for MergeSpec {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match &self.0 {
-            MergeRule::All => serializer.serialize_str(ALL),
+            MergeRule::All => serializer.serialize_str(ALL_NAMESPACES),
             MergeRule::None => serializer.collect_seq([""; 0]),
             MergeRule::Only(namespaces) => serializer.collect_seq(namespaces),
         }
     }
 }
 
-impl<'de> Deserialize<'de> for Merge {
+impl<'de> Deserialize<'de> for MergeSpec {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Namespaces;
+        struct MergeSpecVisitor;
 
-        impl<'de> Visitor<'de> for Namespaces {
-            type Value = Merge;
+        impl<'de> Visitor<'de> for MergeSpecVisitor {
+            type Value = MergeSpec;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a list of namespaces, or \"*\" for all of them")
             }
 
-            fn visit_str<E: Error>(self, text: &str) -> Result<Merge, E> {
+            fn visit_str<E: Error>(self, text: &str) -> Result<MergeSpec, E> {
                 match text {
-                    ALL => Ok(Merge(MergeRule::All)),
+                    ALL_NAMESPACES => Ok(MergeSpec(MergeRule::All)),
                     other => Err(E::custom(format!(
                         "write [{other}] for a list of namespaces, or \"*\" for all of them"
                     ))),
                 }
             }
 
-            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Merge, A::Error> {
+            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<MergeSpec, A::Error> {
                 let mut namespaces = BTreeSet::new();
-                while let Some(Text(namespace)) = list.next_element::<Text<Label>>()? {
+                while let Some(AsString(namespace)) = list.next_element::<AsString<Label>>()? {
                     namespaces.insert(namespace);
                 }
-                let most = Bound::MergeNamespaces.limit();
+                let most = CatalogLimit::MergeNamespaces.limit();
                 if namespaces.len() > most {
                     return Err(A::Error::custom(format!("it names more than {most} namespaces")));
                 }
-                Ok(Merge(if namespaces.is_empty() { MergeRule::None } else { MergeRule::Only(namespaces) }))
+                Ok(MergeSpec(if namespaces.is_empty() {
+                    MergeRule::None
+                } else {
+                    MergeRule::Only(namespaces)
+                }))
             }
         }
 
-        deserializer.deserialize_any(Namespaces)
+        deserializer.deserialize_any(MergeSpecVisitor)
     }
 }
 
-impl JsonSchema for Merge {
+impl JsonSchema for MergeSpec {
     fn schema_name() -> Cow<'static, str> {
         "namespaces".into()
     }
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        let namespace = Text::<Label>::json_schema(generator);
-        let most = Bound::MergeNamespaces.limit();
-        json_schema!({ "anyOf": [{ "const": ALL }, { "type": "array", "items": namespace, "maxItems": most }] })
+        let namespace = AsString::<Label>::json_schema(generator);
+        let most = CatalogLimit::MergeNamespaces.limit();
+        json_schema!({ "anyOf": [{ "const": ALL_NAMESPACES }, { "type": "array", "items": namespace, "maxItems": most }] })
     }
 }
 
 /// What becomes of a silent peer's services, as documents write it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-enum Stale {
+enum StaleSpec {
     /// They are used when nobody else offers them.
     #[default]
     ServeLast,
@@ -127,38 +131,38 @@ enum Stale {
     Fence,
     /// They are used when nobody else offers them, for so long, and then not at all.
     #[serde(rename = "ejectAfter")]
-    EjectAfter(Text<Seconds>),
+    EjectAfter(AsString<WholeSeconds>),
 }
 
-impl From<StalePolicy> for Stale {
+impl From<StalePolicy> for StaleSpec {
     fn from(policy: StalePolicy) -> Self {
         match policy {
             StalePolicy::ServeLast => Self::ServeLast,
             StalePolicy::Fence => Self::Fence,
-            StalePolicy::EjectAfter { seconds } => Self::EjectAfter(Text(Seconds(seconds))),
+            StalePolicy::EjectAfter { seconds } => Self::EjectAfter(AsString(WholeSeconds(seconds))),
         }
     }
 }
 
-impl From<Stale> for StalePolicy {
-    fn from(stale: Stale) -> Self {
+impl From<StaleSpec> for StalePolicy {
+    fn from(stale: StaleSpec) -> Self {
         match stale {
-            Stale::ServeLast => Self::ServeLast,
-            Stale::Fence => Self::Fence,
-            Stale::EjectAfter(Text(Seconds(seconds))) => Self::EjectAfter { seconds },
+            StaleSpec::ServeLast => Self::ServeLast,
+            StaleSpec::Fence => Self::Fence,
+            StaleSpec::EjectAfter(AsString(WholeSeconds(seconds))) => Self::EjectAfter { seconds },
         }
     }
 }
 
 impl LinkSpec {
     /// What a link is like that was just made.
-    fn fresh(&self) -> Self {
+    fn initial(&self) -> Self {
         Self { merge_namespaces: self.merge_namespaces.clone(), ..Self::default() }
     }
 
     /// It as the registry has it.
-    fn intent(&self) -> LinkIntent {
-        LinkIntent {
+    fn intent(&self) -> LinkPrecondition {
+        LinkPrecondition {
             merge_namespaces: self.merge_namespaces.0.clone(),
             stale: self.stale.into(),
             transit: self.transit,
@@ -167,7 +171,7 @@ impl LinkSpec {
     }
 
     /// What it takes to get from `from` to this.
-    fn policy(&self, cluster: &ClusterName, from: &Self) -> Vec<Step> {
+    fn policy_steps(&self, cluster: &ClusterName, from: &Self) -> Vec<PlanStep> {
         let (mut steps, mut was) = (Vec::new(), from.intent());
         let path = [
             ("spec.mergeNamespaces", self.merge_namespaces != from.merge_namespaces),
@@ -175,34 +179,43 @@ impl LinkSpec {
             ("spec.transit", self.transit != from.transit),
         ];
         if let Some((path, _)) = path.into_iter().find(|(_, differs)| *differs) {
-            let policy = SetLinkPolicy {
+            let policy_steps = SetLinkPolicy {
                 cluster: cluster.clone(),
                 merge_namespaces: self.merge_namespaces.0.clone(),
                 stale: self.stale.into(),
                 transit: self.transit,
             };
-            let next = LinkIntent { paused: was.paused, ..self.intent() };
-            steps.push(Step::change(path, Witness::Link(Some(std::mem::replace(&mut was, next))), policy));
+            let next = LinkPrecondition { paused: was.paused, ..self.intent() };
+            steps.push(PlanStep::change(
+                path,
+                Precondition::Link(Some(std::mem::replace(&mut was, next))),
+                policy_steps,
+            ));
         }
         if self.paused != from.paused {
             let pause = PauseLink { cluster: cluster.clone(), paused: self.paused };
-            steps.push(Step::change("spec.paused", Witness::Link(Some(was)), pause));
+            steps.push(PlanStep::change("spec.paused", Precondition::Link(Some(was)), pause));
         }
         steps
     }
 
     /// The token, if it can make the link to `cluster`.
-    fn usable(&self, ground: &Ground, cluster: &ClusterName, faults: &mut Faults) -> Option<LinkToken> {
+    fn usable_token(
+        &self,
+        context: &PlanContext,
+        cluster: &ClusterName,
+        errors: &mut FieldErrors,
+    ) -> Option<LinkToken> {
         let Some(token) = &self.token else {
             let rule = format!(
                 "there is no link to {cluster}, and no token to make one: give what `causeway link invite --for {}` prints \
                  in {cluster}",
-                ground.own
+                context.own
             );
-            faults.add(TOKEN, None, "link-unknown", rule);
+            errors.add(TOKEN_PATH, None, "link-unknown", rule);
             return None;
         };
-        let mut refuse = |reason, rule: String| faults.add(TOKEN, Some(&Value::Null), reason, rule);
+        let mut refuse = |reason, rule: String| errors.add(TOKEN_PATH, Some(&Value::Null), reason, rule);
         let token: LinkToken = match token.parse::<LinkToken>() {
             Ok(token) => token,
             Err(error) => {
@@ -210,7 +223,7 @@ impl LinkSpec {
                 return None;
             }
         };
-        match misfit(&token, ground, cluster) {
+        match token_mismatch(&token, context, cluster) {
             None => Some(token),
             Some((reason, rule)) => {
                 refuse(reason, rule);
@@ -221,8 +234,12 @@ impl LinkSpec {
 }
 
 /// Why the token cannot make the link to `cluster`, as far as it is known before anybody is called.
-fn misfit(token: &LinkToken, ground: &Ground, cluster: &ClusterName) -> Option<(&'static str, String)> {
-    let (core, own) = (&token.core, &ground.own);
+fn token_mismatch(
+    token: &LinkToken,
+    context: &PlanContext,
+    cluster: &ClusterName,
+) -> Option<(&'static str, String)> {
+    let (core, own) = (&token.core, &context.own);
     if core.cluster != *cluster {
         let rule = format!(
             "the token is of cluster {}: name the link so, or give a token of {cluster}",
@@ -232,20 +249,20 @@ fn misfit(token: &LinkToken, ground: &Ground, cluster: &ClusterName) -> Option<(
     }
     let error = if core.cluster == *own {
         LinkError::OwnToken { id: core.id_text(), cluster: own.clone() }
-    } else if ground.now >= core.expires_at {
+    } else if context.now >= core.expires_at {
         let (id, cluster) = (core.id_text(), cluster.clone());
-        LinkError::Expired { id, cluster, expires_at: core.expires_at, now: ground.now }
+        LinkError::Expired { id, cluster, expires_at: core.expires_at, now: context.now }
     } else {
         let invited = token.for_cluster.clone().filter(|invited| invited != own)?;
-        LinkError::ForAnother { id: core.id_text(), cluster: cluster.clone(), invited, own: own.clone() }
+        LinkError::WrongCluster { id: core.id_text(), cluster: cluster.clone(), invited, own: own.clone() }
     };
     Some((error.reason(), error.to_string()))
 }
 
-impl Kind for LinkKind {
+impl ResourceKind for LinkKind {
     const NAME: &'static str = "Link";
     const PLURAL: &'static str = "links";
-    const ABOUT: &'static str =
+    const DESCRIPTION: &'static str =
         "The agreement with another cluster to carry traffic and share services. Its name is the cluster's.";
     const EXAMPLE: &'static str = "\
 apiVersion: causeway/v1
@@ -259,7 +276,7 @@ spec:
   paused: false
   transit: false
 ";
-    const SECRETS: &'static [&'static str] = &[TOKEN];
+    const SECRET_PATHS: &'static [&'static str] = &[TOKEN_PATH];
 
     type Name = ClusterName;
     type Spec = LinkSpec;
@@ -271,7 +288,7 @@ spec:
 
     fn read(catalog: &Catalog, name: &ClusterName) -> Option<LinkSpec> {
         catalog.link(name).map(|link| LinkSpec {
-            merge_namespaces: Merge(match &link.merge_namespaces {
+            merge_namespaces: MergeSpec(match &link.merge_namespaces {
                 MergeRule::Only(namespaces) if namespaces.is_empty() => MergeRule::None,
                 rule => rule.clone(),
             }),
@@ -295,27 +312,27 @@ spec:
     }
 
     fn steps(
-        ground: &Ground,
+        context: &PlanContext,
         name: &ClusterName,
         from: Option<&LinkSpec>,
         to: &LinkSpec,
-        faults: &mut Faults,
-    ) -> Vec<Step> {
+        errors: &mut FieldErrors,
+    ) -> Vec<PlanStep> {
         if let Some(from) = from {
-            return to.policy(name, from);
+            return to.policy_steps(name, from);
         }
-        let Some(token) = to.usable(ground, name, faults) else { return Vec::new() };
-        let accept = Deed::Accept { token: Box::new(token), merge: to.merge_namespaces.0.clone() };
-        let mut steps = vec![Step { path: TOKEN, deed: accept }];
-        steps.extend(to.policy(name, &to.fresh()));
+        let Some(token) = to.usable_token(context, name, errors) else { return Vec::new() };
+        let accept = StepAction::Accept { token: Box::new(token), merge: to.merge_namespaces.0.clone() };
+        let mut steps = vec![PlanStep { path: TOKEN_PATH, action: accept }];
+        steps.extend(to.policy_steps(name, &to.initial()));
         steps
     }
 
-    fn removal(cluster: ClusterName) -> CommandBody {
+    fn delete_command(cluster: ClusterName) -> CommandBody {
         RemoveLink { cluster }.into()
     }
 
-    fn missing(cluster: ClusterName) -> Refusal {
+    fn not_found(cluster: ClusterName) -> Refusal {
         Refusal::LinkUnknown { cluster }
     }
 }

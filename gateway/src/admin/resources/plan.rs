@@ -2,20 +2,20 @@
 //!
 //! Every step is tried on a copy of the catalog: the registry's own rules decide, and all they refuse is told at once.
 
-use super::decode::{Envelope, envelope};
-use super::faults::{Faults, Found};
-use super::kind::AnyKind;
-use super::{find, no_kind};
-use crate::admin::api::{Action, AppliedDocument, FieldChange, Progress, Warning};
-use causeway_catalog::{Catalog, Change, ChangeIf, Command, MergeRule, Witness};
+use super::decode::{DocumentEnvelope, envelope};
+use super::kind::DynResourceKind;
+use super::validation::{FieldErrors, ValidationReport};
+use super::{find_kind, unknown_kind_message};
+use crate::admin::api::{ApiWarning, AppliedDocument, ApplyAction, ApplyProgress, FieldChange};
+use causeway_catalog::{Catalog, ChangeIf, Command, MergeRule, Precondition, ResourceChange};
 use causeway_model::{ClusterName, Revision};
-use causeway_wire::token::LinkToken;
+use causeway_wire::join_token::LinkToken;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// What documents are compared with.
-pub(super) struct Ground {
+pub(super) struct PlanContext {
     /// The intent that stands.
     pub(super) catalog: Arc<Catalog>,
     /// This cluster.
@@ -25,18 +25,18 @@ pub(super) struct Ground {
     /// Who asks.
     pub(super) by: String,
     /// Kind and name of the documents that are applied together.
-    pub(super) together: BTreeSet<(String, String)>,
+    pub(super) batch: BTreeSet<(String, String)>,
 }
 
-impl Ground {
+impl PlanContext {
     /// Whether there is a document of that kind and name among those that are applied together.
-    pub(super) fn brings(&self, kind: &str, name: &str) -> bool {
-        self.together.contains(&(kind.to_owned(), name.to_owned()))
+    pub(super) fn batch_contains(&self, kind: &str, name: &str) -> bool {
+        self.batch.contains(&(kind.to_owned(), name.to_owned()))
     }
 }
 
 /// Kind and name of each of `documents` that has both.
-pub(super) fn subjects(documents: &[Value]) -> BTreeSet<(String, String)> {
+pub(super) fn document_keys(documents: &[Value]) -> BTreeSet<(String, String)> {
     let text = |document: &Value, place: &str| document.pointer(place)?.as_str().map(str::to_owned);
     let subject = |document| Some((text(document, "/kind")?, text(document, "/metadata/name")?));
     documents.iter().filter_map(subject).collect()
@@ -44,14 +44,14 @@ pub(super) fn subjects(documents: &[Value]) -> BTreeSet<(String, String)> {
 
 /// What has to be done for a document, and where in the document that is said.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Step {
+pub(super) struct PlanStep {
     pub(super) path: &'static str,
-    pub(super) deed: Deed,
+    pub(super) action: StepAction,
 }
 
 /// What has to be done.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Deed {
+pub(super) enum StepAction {
     /// A change of the registry, which holds only if nobody else changed the resource meanwhile.
     Change(Box<ChangeIf>),
     /// A link is made with a token of the other cluster.
@@ -63,29 +63,29 @@ pub(super) enum Deed {
     },
 }
 
-impl Step {
+impl PlanStep {
     /// A change that `path` asks for, of a resource that then is `was`.
-    pub(super) fn change(path: &'static str, was: Witness, change: impl Into<Change>) -> Self {
-        Self { path, deed: Deed::Change(Box::new(ChangeIf { was, change: change.into() })) }
+    pub(super) fn change(path: &'static str, was: Precondition, change: impl Into<ResourceChange>) -> Self {
+        Self { path, action: StepAction::Change(Box::new(ChangeIf { was, change: change.into() })) }
     }
 }
 
 /// A document and what it takes.
 #[derive(Clone, Debug)]
-pub(super) struct Planned {
+pub(super) struct DocumentPlan {
     pub(super) kind: &'static str,
     pub(super) name: String,
-    pub(super) action: Action,
+    pub(super) action: ApplyAction,
     pub(super) changes: Vec<FieldChange>,
     pub(super) before: Option<Value>,
     pub(super) after: Value,
-    pub(super) steps: Vec<Step>,
-    pub(super) warnings: Vec<Warning>,
+    pub(super) steps: Vec<PlanStep>,
+    pub(super) warnings: Vec<ApiWarning>,
 }
 
-impl Planned {
+impl DocumentPlan {
     /// How it is told when it is `state`.
-    pub(super) fn told(&self, state: Progress) -> AppliedDocument {
+    pub(super) fn to_result(&self, state: ApplyProgress) -> AppliedDocument {
         AppliedDocument {
             kind: self.kind.to_owned(),
             name: self.name.clone(),
@@ -100,112 +100,118 @@ impl Planned {
     }
 
     /// How it is told when nothing is to be done.
-    pub(super) fn shown(&self) -> AppliedDocument {
+    pub(super) fn to_dry_run_result(&self) -> AppliedDocument {
         let (before, after) = (self.before.clone(), Some(self.after.clone()));
-        AppliedDocument { before, after, ..self.told(Progress::Planned) }
+        AppliedDocument { before, after, ..self.to_result(ApplyProgress::Planned) }
     }
 
     /// Its place among the kinds.
     fn rank(&self) -> usize {
-        find(self.kind).map_or(usize::MAX, |(rank, _)| rank)
+        find_kind(self.kind).map_or(usize::MAX, |(rank, _)| rank)
     }
 }
 
 /// The places of the plans in the order in which they are carried out: by kind, and then as they were given.
-pub(super) fn order(plans: &[Planned]) -> Vec<usize> {
+pub(super) fn order(plans: &[DocumentPlan]) -> Vec<usize> {
     let mut order: Vec<usize> = (0..plans.len()).collect();
     order.sort_by_key(|&index| plans[index].rank());
     order
 }
 
 /// What `documents` take, in their order, or every mistake in them.
-pub(super) fn plan(ground: &Ground, documents: &[Value]) -> Result<Vec<Planned>, Found> {
+pub(super) fn plan(
+    context: &PlanContext,
+    documents: &[Value],
+) -> Result<Vec<DocumentPlan>, ValidationReport> {
     let mut known: BTreeMap<(String, String), usize> = BTreeMap::new();
-    let mut looked: Vec<(Option<Planned>, Faults)> = Vec::new();
+    let mut results: Vec<(Option<DocumentPlan>, FieldErrors)> = Vec::new();
     for (index, document) in documents.iter().enumerate() {
-        let mut faults = Faults::new(index);
-        let planned = one(ground, document, &mut faults);
+        let mut errors = FieldErrors::new(index);
+        let planned = plan_document(context, document, &mut errors);
         if let Some(planned) = &planned
             && let Some(first) = known.insert((planned.kind.to_owned(), planned.name.clone()), index)
         {
             let name = Value::from(planned.name.as_str());
             let rule =
                 format!("document {} is about it, too: say what is wanted of it in one place", first + 1);
-            faults.add("metadata.name", Some(&name), "duplicate", rule);
+            errors.add("metadata.name", Some(&name), "duplicate", rule);
         }
-        looked.push((planned, faults));
+        results.push((planned, errors));
     }
-    try_out(ground, &mut looked);
-    let (mut plans, mut found) = (Vec::new(), Found::default());
-    for (planned, faults) in looked {
-        found.add(faults);
+    simulate(context, &mut results);
+    let (mut plans, mut found) = (Vec::new(), ValidationReport::default());
+    for (planned, errors) in results {
+        found.add(errors);
         plans.extend(planned);
     }
     if found.count == 0 { Ok(plans) } else { Err(found) }
 }
 
 /// What is wrong with the form of `documents`, whatever they are compared with.
-pub(super) fn check(documents: &[Value]) -> Found {
-    let mut found = Found::default();
+pub(super) fn check(documents: &[Value]) -> ValidationReport {
+    let mut found = ValidationReport::default();
     for (index, document) in documents.iter().enumerate() {
-        let mut faults = Faults::new(index);
-        if let Some((kind, envelope)) = read(document, &mut faults) {
-            kind.check(&envelope, &mut faults);
+        let mut errors = FieldErrors::new(index);
+        if let Some((kind, envelope)) = read_envelope(document, &mut errors) {
+            kind.check(&envelope, &mut errors);
         }
-        found.add(faults);
+        found.add(errors);
     }
     found
 }
 
-fn one(ground: &Ground, document: &Value, faults: &mut Faults) -> Option<Planned> {
-    let (kind, envelope) = read(document, faults)?;
-    kind.plan(ground, &envelope, faults)
+fn plan_document(context: &PlanContext, document: &Value, errors: &mut FieldErrors) -> Option<DocumentPlan> {
+    let (kind, envelope) = read_envelope(document, errors)?;
+    kind.plan(context, &envelope, errors)
 }
 
 /// What every document has, and its kind.
-fn read(document: &Value, faults: &mut Faults) -> Option<(&'static dyn AnyKind, Envelope)> {
-    let envelope = envelope(document, faults)?;
-    let Some((_, kind)) = find(&envelope.kind).filter(|(_, kind)| kind.name() == envelope.kind) else {
+fn read_envelope(
+    document: &Value,
+    errors: &mut FieldErrors,
+) -> Option<(&'static dyn DynResourceKind, DocumentEnvelope)> {
+    let envelope = envelope(document, errors)?;
+    let Some((_, kind)) = find_kind(&envelope.kind).filter(|(_, kind)| kind.name() == envelope.kind) else {
         let value = Value::from(envelope.kind.as_str());
-        faults.add("kind", Some(&value), "kind-unknown", no_kind(&envelope.kind));
+        errors.add("kind", Some(&value), "kind-unknown", unknown_kind_message(&envelope.kind));
         return None;
     };
     Some((kind, envelope))
 }
 
 /// Carries out the steps of what has no mistake so far on a copy of the catalog.
-fn try_out(ground: &Ground, looked: &mut [(Option<Planned>, Faults)]) {
-    let waits = |planned: &Planned| !planned.steps.is_empty();
+fn simulate(context: &PlanContext, results: &mut [(Option<DocumentPlan>, FieldErrors)]) {
+    let has_steps = |planned: &DocumentPlan| !planned.steps.is_empty();
     let mut order: Vec<usize> =
-        (0..looked.len()).filter(|&index| looked[index].0.as_ref().is_some_and(waits)).collect();
+        (0..results.len()).filter(|&index| results[index].0.as_ref().is_some_and(has_steps)).collect();
     if order.is_empty() {
         return;
     }
-    order.sort_by_key(|&index| looked[index].0.as_ref().map(Planned::rank));
-    let mut catalog = Catalog::clone(&ground.catalog);
+    order.sort_by_key(|&index| results[index].0.as_ref().map(DocumentPlan::rank));
+    let mut catalog = Catalog::clone(&context.catalog);
     for index in order {
-        let (Some(planned), faults) = &mut looked[index] else { continue };
-        if !faults.is_empty() {
+        let (Some(planned), errors) = &mut results[index] else { continue };
+        if !errors.is_empty() {
             continue;
         }
         for step in &planned.steps {
             // what a new link is comes from the other cluster, and what follows builds on it
-            let Deed::Change(change) = &step.deed else { break };
+            let StepAction::Change(change) = &step.action else { break };
             let body = ChangeIf::clone(change).into();
-            let command = Command { at: ground.now, by: ground.by.clone(), body };
+            let command = Command { at: context.now, by: context.by.clone(), body };
             let revision = Revision(catalog.revision().0 + 1);
             if let Err(refusal) = catalog.apply(revision, &command).outcome {
                 let document = [("spec".to_owned(), planned.after.clone())];
                 let document = Value::Object(Map::from_iter(document));
                 let value = document.pointer(&format!("/{}", step.path.replace('.', "/")));
-                faults.add(step.path, value, refusal.reason(), refusal.to_string());
+                errors.add(step.path, value, refusal.reason(), refusal.to_string());
             }
         }
     }
 }
 
 /// The fields in which `to` differs from `from`; mappings are compared field by field, all else as a whole.
-pub(super) fn changes(path: &str, from: Option<&Value>, to: &Value) -> Vec<FieldChange> {
+pub(super) fn diff_fields(path: &str, from: Option<&Value>, to: &Value) -> Vec<FieldChange> {
     let mut found = Vec::new();
     compare(path, from, Some(to), &mut found);
     found

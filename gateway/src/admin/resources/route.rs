@@ -2,12 +2,12 @@
 
 mod schema;
 
-use super::faults::Faults;
-use super::kind::Kind;
-use super::plan::{Ground, Step};
-use causeway_catalog::{Catalog, CommandBody, Refusal, RemoveRoute, SetRoute, Witness};
+use super::kind::ResourceKind;
+use super::plan::{PlanContext, PlanStep};
+use super::validation::FieldErrors;
+use causeway_catalog::{Catalog, CommandBody, Precondition, Refusal, RemoveRoute, SetRoute};
 use causeway_model::{Route, RouteName};
-use causeway_policy::route::check;
+use causeway_policy::route::check_route;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::sync::Arc;
@@ -19,10 +19,10 @@ pub(super) struct RouteKind;
 #[serde(transparent)]
 pub(super) struct RouteSpec(Arc<Route>);
 
-impl Kind for RouteKind {
+impl ResourceKind for RouteKind {
     const NAME: &'static str = "Route";
     const PLURAL: &'static str = "routes";
-    const ABOUT: &'static str =
+    const DESCRIPTION: &'static str =
         "What becomes of the requests for a service, in the shape of the Gateway API's HTTPRoute.";
     const EXAMPLE: &'static str = "\
 apiVersion: causeway/v1
@@ -55,28 +55,28 @@ spec:
     }
 
     fn steps(
-        _: &Ground,
+        _: &PlanContext,
         name: &RouteName,
         from: Option<&RouteSpec>,
         to: &RouteSpec,
-        faults: &mut Faults,
-    ) -> Vec<Step> {
-        for mistake in check(&to.0) {
-            faults.add(&format!("spec.{}", mistake.path), None, "invalid-value", mistake.cause);
+        errors: &mut FieldErrors,
+    ) -> Vec<PlanStep> {
+        for error in check_route(&to.0) {
+            errors.add(&format!("spec.{}", error.path), None, "invalid-value", error.cause);
         }
-        let was = Witness::Route(from.map(|from| from.0.clone()));
+        let was = Precondition::Route(from.map(|from| from.0.clone()));
         let path = match from {
             Some(RouteSpec(from)) if from.parent_refs == to.0.parent_refs => "spec.rules",
             _ => "spec.parentRefs",
         };
-        vec![Step::change(path, was, SetRoute { name: name.clone(), route: to.0.clone() })]
+        vec![PlanStep::change(path, was, SetRoute { name: name.clone(), route: to.0.clone() })]
     }
 
-    fn removal(name: RouteName) -> CommandBody {
+    fn delete_command(name: RouteName) -> CommandBody {
         RemoveRoute { name }.into()
     }
 
-    fn missing(name: RouteName) -> Refusal {
+    fn not_found(name: RouteName) -> Refusal {
         Refusal::RouteUnknown { name }
     }
 }

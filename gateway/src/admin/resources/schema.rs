@@ -1,6 +1,6 @@
 //! The schemas of documents (JSON Schema, draft 2020-12).
 
-use super::text::NAME_PATTERN;
+use super::string_values::NAME_PATTERN;
 use crate::admin::api::API_VERSION;
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;

@@ -1,11 +1,13 @@
 //! `Service`: what a service of this cluster looks like. Who may serve it is said by tokens and attestors.
 
-use super::faults::Faults;
-use super::kind::Kind;
-use super::plan::{Ground, Step};
-use super::text::Text;
-use crate::admin::exports::clusters;
-use causeway_catalog::{Catalog, CommandBody, DeclarePorts, DefineService, Refusal, RemoveService, Witness};
+use super::kind::ResourceKind;
+use super::plan::{PlanContext, PlanStep};
+use super::string_values::AsString;
+use super::validation::FieldErrors;
+use crate::admin::exports::target_clusters;
+use causeway_catalog::{
+    Catalog, CommandBody, DeclarePorts, DefineService, Precondition, Refusal, RemoveService,
+};
 use causeway_model::{PortSet, ServiceName, ServicePort};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::Error;
@@ -22,44 +24,44 @@ pub(super) struct ServiceSpec {
     /// Its ports, each as PORT or PORT/PROTOCOL. The protocol is tcp unless it is said to be udp, http, grpc or opaque: requests of HTTP
     /// are found on a port of tcp, and none are looked for on one that is opaque. A port that is added can be called once nearly all endpoints
     /// serve it (all but two); one that is removed cannot be called from then on. Left out, the first workload that serves it declares them.
-    ports: Ports,
+    ports: PortsSpec,
 }
 
 /// Ports as documents write them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Ports(PortSet);
+struct PortsSpec(PortSet);
 
-impl Serialize for Ports {
+impl Serialize for PortsSpec {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.iter().map(Text))
+        serializer.collect_seq(self.0.iter().map(AsString))
     }
 }
 
-impl<'de> Deserialize<'de> for Ports {
+impl<'de> Deserialize<'de> for PortsSpec {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let ports = Vec::<Text<ServicePort>>::deserialize(deserializer)?;
-        let ports: Vec<ServicePort> = ports.into_iter().map(|Text(port)| port).collect();
+        let ports = Vec::<AsString<ServicePort>>::deserialize(deserializer)?;
+        let ports: Vec<ServicePort> = ports.into_iter().map(|AsString(port)| port).collect();
         PortSet::try_from(ports).map(Self).map_err(D::Error::custom)
     }
 }
 
-impl JsonSchema for Ports {
+impl JsonSchema for PortsSpec {
     fn schema_name() -> Cow<'static, str> {
         "ports".into()
     }
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        let mut schema = Vec::<Text<ServicePort>>::json_schema(generator);
+        let mut schema = Vec::<AsString<ServicePort>>::json_schema(generator);
         schema.insert("maxItems".to_owned(), PortSet::MAX.into());
         schema.insert("uniqueItems".to_owned(), true.into());
         schema
     }
 }
 
-impl Kind for ServiceKind {
+impl ResourceKind for ServiceKind {
     const NAME: &'static str = "Service";
     const PLURAL: &'static str = "services";
-    const ABOUT: &'static str = "A service of this cluster and its ports. A token says who may serve it (causeway token create --service).";
+    const DESCRIPTION: &'static str = "A service of this cluster and its ports. A token says who may serve it (causeway token create --service).";
     const EXAMPLE: &'static str = "\
 apiVersion: causeway/v1
 kind: Service
@@ -77,13 +79,13 @@ spec:
     }
 
     fn read(catalog: &Catalog, name: &ServiceName) -> Option<ServiceSpec> {
-        catalog.service(name).map(|service| ServiceSpec { ports: Ports(service.ports.clone()) })
+        catalog.service(name).map(|service| ServiceSpec { ports: PortsSpec(service.ports.clone()) })
     }
 
     fn status(catalog: &Catalog, name: &ServiceName) -> Map<String, Value> {
         let Some(service) = catalog.service(name) else { return Map::new() };
         let identities: Vec<String> = service.identities.iter().map(ToString::to_string).collect();
-        let exported = catalog.export_of(name).map(|export| clusters(&export.to)).unwrap_or_default();
+        let exported = catalog.export_of(name).map(|export| target_clusters(&export.to)).unwrap_or_default();
         Map::from_iter([
             ("identities".to_owned(), json!(identities)),
             ("exportedTo".to_owned(), json!(exported)),
@@ -91,33 +93,33 @@ spec:
     }
 
     fn steps(
-        _: &Ground,
+        _: &PlanContext,
         name: &ServiceName,
         from: Option<&ServiceSpec>,
         to: &ServiceSpec,
-        faults: &mut Faults,
-    ) -> Vec<Step> {
+        errors: &mut FieldErrors,
+    ) -> Vec<PlanStep> {
         let (had, ports) = (from.map(|from| from.ports.0.clone()), to.ports.0.clone());
         if ports.is_empty() && had.as_ref().is_some_and(|had| !had.is_empty()) {
             let rule = "a service that has ports keeps at least one: write those that it is to have, or delete the service";
-            faults.add("spec.ports", Some(&json!([])), "ports-differ", rule);
+            errors.add("spec.ports", Some(&json!([])), "ports-differ", rule);
             return Vec::new();
         }
         let first = had.as_ref().is_some_and(PortSet::is_empty);
-        let (was, service) = (Witness::Service(had), name.clone());
+        let (was, service) = (Precondition::Service(had), name.clone());
         // gateways of earlier releases know how ports are declared, but not how they are changed
         vec![if first {
-            Step::change("spec.ports", was, DeclarePorts { service, ports })
+            PlanStep::change("spec.ports", was, DeclarePorts { service, ports })
         } else {
-            Step::change("spec.ports", was, DefineService { service, ports })
+            PlanStep::change("spec.ports", was, DefineService { service, ports })
         }]
     }
 
-    fn removal(name: ServiceName) -> CommandBody {
+    fn delete_command(name: ServiceName) -> CommandBody {
         RemoveService { name }.into()
     }
 
-    fn missing(service: ServiceName) -> Refusal {
+    fn not_found(service: ServiceName) -> Refusal {
         Refusal::ServiceUnknown { service }
     }
 }

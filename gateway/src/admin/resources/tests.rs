@@ -4,11 +4,11 @@ mod rules;
 mod size;
 
 use super::*;
-use crate::admin::api::{Action, AppliedDocument, Progress};
-use crate::hub::fixture::Fixture;
+use crate::admin::api::{AppliedDocument, ApplyAction, ApplyProgress};
+use crate::state::fixture::Fixture;
 use causeway_catalog::{EstablishLink, ExportTo, LinkKey, MergeRule, StalePolicy};
 use causeway_model::{ClusterFacts, ClusterId, GatewayFacts, GatewayRole, Locality, NodeId};
-use causeway_wire::token::{LinkToken, TokenCore};
+use causeway_wire::join_token::{LinkToken, TokenCore};
 
 const SECRET: &str = "token";
 
@@ -44,12 +44,20 @@ pub(super) fn has_fields_of(schema: &Value, value: &Value, path: &str) {
     }
 }
 
-async fn post(fixture: &Fixture, documents: &[Value], dry_run: bool) -> Result<Applied, (u16, ApplyProblem)> {
+async fn post(
+    fixture: &Fixture,
+    documents: &[Value],
+    dry_run: bool,
+) -> Result<ApplyResponse, (u16, ApplyProblem)> {
     let body =
         Bytes::from(serde_json::to_vec(&json!({ "documents": documents, "dry_run": dry_run })).unwrap());
-    let answer =
-        apply(State(fixture.hub.clone()), Actor("test".into()), Extension(Operator::shared()), Ok(body))
-            .await;
+    let answer = apply(
+        State(fixture.state.clone()),
+        AuditActor("test".into()),
+        Extension(AdminPrincipal::shared()),
+        Ok(body),
+    )
+    .await;
     answer.map(|Json(applied)| applied).map_err(|refused| (refused.status.as_u16(), *refused.problem))
 }
 
@@ -58,17 +66,17 @@ async fn applied(fixture: &Fixture, documents: &[Value]) -> Vec<AppliedDocument>
 }
 
 async fn mistaken(fixture: &Fixture, documents: &[Value]) -> Vec<(usize, String, String)> {
-    let before = fixture.hub.catalog().revision();
+    let before = fixture.state.catalog().revision();
     let (status, problem) = post(fixture, documents, false).await.unwrap_err();
     assert_eq!((status, problem.reason.as_str()), (400, "invalid-documents"), "{problem:?}");
-    assert_eq!(fixture.hub.catalog().revision(), before, "something was changed");
+    assert_eq!(fixture.state.catalog().revision(), before, "something was changed");
     let mistakes = problem.mistakes.into_iter();
     mistakes
         .map(|mistake| (mistake.document, mistake.path, format!("{}: {}", mistake.reason, mistake.rule)))
         .collect()
 }
 
-fn actions(documents: &[AppliedDocument]) -> Vec<Action> {
+fn actions(documents: &[AppliedDocument]) -> Vec<ApplyAction> {
     documents.iter().map(|document| document.action).collect()
 }
 
@@ -76,10 +84,10 @@ pub(in crate::admin) async fn declare(fixture: &Fixture, service: &str) {
     let request = json!({ "role": "workload", "services": [service] });
     let body = serde_json::from_value(request).unwrap();
     let made = crate::admin::tokens::create(
-        State(fixture.hub.clone()),
-        Actor("test".into()),
-        Extension(Operator::shared()),
-        crate::admin::extract::Body(body),
+        State(fixture.state.clone()),
+        AuditActor("test".into()),
+        Extension(AdminPrincipal::shared()),
+        crate::admin::extract::JsonBody(body),
     );
     assert!(made.await.is_ok());
 }
@@ -104,8 +112,8 @@ pub(in crate::admin) async fn link(fixture: &Fixture, cluster: &str) {
         key: LinkKey([3; 32]),
         merge_namespaces: MergeRule::All,
     };
-    let proposed = fixture.hub.propose("test", command).await.unwrap();
-    fixture.hub.registry.wait_applied(proposed.revision, crate::hub::fixture::SOON).await.unwrap();
+    let proposed = fixture.state.propose("test", command).await.unwrap();
+    fixture.state.registry.wait_applied(proposed.revision, crate::state::fixture::SOON).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -124,13 +132,13 @@ async fn applying_twice_writes_nothing() {
         doc("Service", "orders.shop", json!({ "ports": ["80", "443/http"] })),
     ];
     let first = applied(&fixture, &documents).await;
-    assert_eq!(actions(&first), [Action::Configured, Action::Created, Action::Configured]);
-    assert!(first.iter().all(|document| document.state == Progress::Done && document.before.is_none()));
+    assert_eq!(actions(&first), [ApplyAction::Configured, ApplyAction::Created, ApplyAction::Configured]);
+    assert!(first.iter().all(|document| document.state == ApplyProgress::Done && document.before.is_none()));
     let paths: Vec<&str> = first[0].changes.iter().map(|change| change.path.as_str()).collect();
     assert_eq!(paths, ["spec.mergeNamespaces", "spec.paused", "spec.stale"]);
     assert_eq!((&first[1].changes[0].from, &first[1].changes[0].to), (&Value::Null, &json!(["lhr", "phx"])));
 
-    let catalog = fixture.hub.catalog();
+    let catalog = fixture.state.catalog();
     let phx = catalog.link(&"phx".parse().unwrap()).unwrap();
     assert_eq!((phx.paused, phx.stale), (true, StalePolicy::EjectAfter { seconds: 30 }));
     assert!(matches!(&phx.merge_namespaces, MergeRule::Only(namespaces) if namespaces.len() == 1));
@@ -139,10 +147,12 @@ async fn applying_twice_writes_nothing() {
 
     let audited = catalog.audit().len();
     let second = applied(&fixture, &documents).await;
-    assert_eq!(actions(&second), [Action::Unchanged; 3]);
-    assert!(second.iter().all(|document| document.changes.is_empty() && document.state == Progress::Done));
+    assert_eq!(actions(&second), [ApplyAction::Unchanged; 3]);
+    assert!(
+        second.iter().all(|document| document.changes.is_empty() && document.state == ApplyProgress::Done)
+    );
     assert_eq!(
-        (fixture.hub.catalog().revision(), fixture.hub.catalog().audit().len()),
+        (fixture.state.catalog().revision(), fixture.state.catalog().audit().len()),
         (catalog.revision(), audited)
     );
     fixture.stop().await;
@@ -168,7 +178,7 @@ async fn documents_configure_a_new_cluster_in_any_order() {
         }
         let documents = [&service, &export, &policy, &route].map(Value::clone);
         let again = applied(&fixture, &documents).await;
-        assert_eq!(actions(&again), [Action::Unchanged; 4]);
+        assert_eq!(actions(&again), [ApplyAction::Unchanged; 4]);
         assert!(again.iter().all(|document| document.warnings.is_empty()), "{again:?}");
         // a token for it fits
         declare(&fixture, "orders.shop:80/http").await;
@@ -182,7 +192,7 @@ async fn the_ports_of_a_service_change() {
     declare(&fixture, "orders.shop:80").await;
     for ports in [json!(["80/tcp", "9090/grpc"]), json!(["80/http"]), json!(["81/tcp"])] {
         let done = applied(&fixture, &[doc("Service", "orders.shop", json!({ "ports": ports }))]).await;
-        assert_eq!((done[0].action, &done[0].changes[0].to), (Action::Configured, &ports));
+        assert_eq!((done[0].action, &done[0].changes[0].to), (ApplyAction::Configured, &ports));
     }
     fixture.stop().await;
 }
@@ -192,7 +202,7 @@ async fn an_unknown_name_is_warned_of_when_it_is_applied_and_by_each_check() {
     let fixture = Fixture::start().await;
     declare(&fixture, "orders.shop:80").await;
     let policy = |service: &str| doc("AccessPolicy", "callers.shop", json!({ "service": service }));
-    for action in [Action::Created, Action::Unchanged] {
+    for action in [ApplyAction::Created, ApplyAction::Unchanged] {
         let done = applied(&fixture, &[policy("orders.shpo")]).await;
         assert_eq!((done[0].action, done[0].warnings.len()), (action, 1));
         let warning = &done[0].warnings[0];
@@ -203,7 +213,7 @@ async fn an_unknown_name_is_warned_of_when_it_is_applied_and_by_each_check() {
         assert!(warning.message.ends_with("the policy protects nothing"), "{}", warning.message);
     }
     let names = async || {
-        let Json(checks) = crate::admin::check::run(State(fixture.hub.clone())).await;
+        let Json(checks) = crate::admin::check::run(State(fixture.state.clone())).await;
         checks.into_iter().find(|check| check.name == "names").unwrap()
     };
     let check = names().await;
@@ -215,12 +225,12 @@ async fn an_unknown_name_is_warned_of_when_it_is_applied_and_by_each_check() {
     assert!(done.iter().all(|document| document.warnings.is_empty()), "{done:?}");
     assert_eq!(names().await.state, "ok");
     // a gateway that was removed is revoked, and no mistake
-    let domain = &fixture.hub.node.cluster().trust_domain;
+    let domain = &fixture.state.node.cluster().trust_domain;
     let gone = causeway_model::SpiffeId::gateway(domain, causeway_model::NodeId(9));
     let subjects = [causeway_model::RevokedSubject::Identity(gone)].into();
     let revoke = causeway_catalog::Revoke { subjects, ends_at: u64::MAX };
-    let made = fixture.hub.propose("test", revoke).await.unwrap();
-    fixture.hub.registry.wait_applied(made.revision, std::time::Duration::from_secs(5)).await.unwrap();
+    let made = fixture.state.propose("test", revoke).await.unwrap();
+    fixture.state.registry.wait_applied(made.revision, std::time::Duration::from_secs(5)).await.unwrap();
     assert_eq!(names().await.state, "ok");
     fixture.stop().await;
 }
@@ -236,11 +246,11 @@ async fn what_is_left_out_has_its_default() {
         &[json!({ "apiVersion": "causeway/v1", "kind": "Link", "metadata": { "name": "phx" } })],
     )
     .await;
-    let catalog = fixture.hub.catalog();
+    let catalog = fixture.state.catalog();
     let phx = catalog.link(&"phx".parse().unwrap()).unwrap();
     assert_eq!((phx.paused, phx.transit, phx.stale), (false, false, StalePolicy::ServeLast));
     let unchanged = applied(&fixture, &[doc("Service", "orders.shop", json!({ "ports": ["80/tcp"] }))]).await;
-    assert_eq!(actions(&unchanged), [Action::Unchanged]);
+    assert_eq!(actions(&unchanged), [ApplyAction::Unchanged]);
     fixture.stop().await;
 }
 
@@ -259,10 +269,13 @@ async fn an_export_ends_up_with_exactly_the_clusters_that_are_named() {
         json!(["a", "b", "c"]),
     ] {
         let done = applied(&fixture, &[doc("Export", "orders.shop", json!({ "to": to }))]).await;
-        assert_eq!(done[0].action, if handle.is_none() { Action::Created } else { Action::Configured });
-        let catalog = fixture.hub.catalog();
+        assert_eq!(
+            done[0].action,
+            if handle.is_none() { ApplyAction::Created } else { ApplyAction::Configured }
+        );
+        let catalog = fixture.state.catalog();
         let export = catalog.export_of(&name).unwrap();
-        assert_eq!(json!(crate::admin::exports::clusters(&export.to)), to);
+        assert_eq!(json!(crate::admin::exports::target_clusters(&export.to)), to);
         assert_eq!(
             *handle.get_or_insert(export.handle),
             export.handle,
@@ -270,7 +283,7 @@ async fn an_export_ends_up_with_exactly_the_clusters_that_are_named() {
         );
     }
     applied(&fixture, &[doc("Export", "orders.shop", json!({}))]).await;
-    assert_eq!(fixture.hub.catalog().export_of(&name).unwrap().to, ExportTo::All);
+    assert_eq!(fixture.state.catalog().export_of(&name).unwrap().to, ExportTo::All);
     fixture.stop().await;
 }
 
@@ -278,12 +291,12 @@ async fn an_export_ends_up_with_exactly_the_clusters_that_are_named() {
 async fn a_dry_run_tells_and_changes_nothing() {
     let fixture = Fixture::start().await;
     declare(&fixture, "orders.shop").await;
-    let before = fixture.hub.catalog().revision();
+    let before = fixture.state.catalog().revision();
     let documents = [doc("Export", "orders.shop", json!({ "to": ["phx"] }))];
     let planned = post(&fixture, &documents, true).await.unwrap().documents;
-    assert_eq!((planned[0].action, planned[0].state), (Action::Created, Progress::Planned));
+    assert_eq!((planned[0].action, planned[0].state), (ApplyAction::Created, ApplyProgress::Planned));
     assert_eq!((&planned[0].before, &planned[0].after), (&None, &Some(json!({ "to": ["phx"] }))));
-    assert_eq!(fixture.hub.catalog().revision(), before);
+    assert_eq!(fixture.state.catalog().revision(), before);
     fixture.stop().await;
 }
 
@@ -332,7 +345,7 @@ async fn every_mistake_of_every_document_is_told_and_nothing_is_changed() {
         assert!(hit.is_some_and(|(_, _, rule)| rule.contains(part)), "{document} {path} {part}: {found:#?}");
     }
     assert_eq!(found.len(), expected.len(), "{found:#?}");
-    assert!(!fixture.hub.catalog().link(&"phx".parse().unwrap()).unwrap().paused);
+    assert!(!fixture.state.catalog().link(&"phx".parse().unwrap()).unwrap().paused);
     fixture.stop().await;
 }
 
@@ -382,8 +395,8 @@ async fn no_answer_shows_a_token() {
     link(&fixture, "phx").await;
     // the link stands: its token is not looked at any more
     let done = applied(&fixture, &[document]).await;
-    assert_eq!(done[0].action, Action::Configured);
-    let Json(shown) = show(State(fixture.hub.clone()), Path(("link".into(), "phx".into()))).await.unwrap();
+    assert_eq!(done[0].action, ApplyAction::Configured);
+    let Json(shown) = show(State(fixture.state.clone()), Path(("link".into(), "phx".into()))).await.unwrap();
     assert!(shown.spec.get(SECRET).is_none() && shown.status.contains_key("trustDomain"), "{shown:?}");
     fixture.stop().await;
 }
@@ -401,10 +414,10 @@ async fn a_refusal_on_the_way_says_what_was_done() {
     // nobody is where the token says
     let (status, problem) = post(&fixture, &documents, false).await.unwrap_err();
     assert_eq!((status, problem.reason.as_str()), (502, "link-unreachable"), "{problem:?}");
-    let states: Vec<Progress> = problem.documents.iter().map(|document| document.state).collect();
-    assert_eq!(states, [Progress::Failed, Progress::NotTried, Progress::Done]);
+    let states: Vec<ApplyProgress> = problem.documents.iter().map(|document| document.state).collect();
+    assert_eq!(states, [ApplyProgress::Failed, ApplyProgress::NotTried, ApplyProgress::Done]);
     assert!(problem.message.contains("1 of 3"), "{}", problem.message);
-    assert!(fixture.hub.catalog().export_of(&"orders.shop".parse().unwrap()).is_some());
+    assert!(fixture.state.catalog().export_of(&"orders.shop".parse().unwrap()).is_some());
     fixture.stop().await;
 }
 
@@ -422,12 +435,13 @@ async fn what_is_shown_is_taken_back_unchanged() {
     applied(&fixture, &documents).await;
     let mut shown = Vec::new();
     for kind in kinds() {
-        let hub = State(fixture.hub.clone());
-        let Json(page) = list(hub, Segment(kind.plural), Ask(ResourceQuery::default())).await.unwrap();
+        let state = State(fixture.state.clone());
+        let Json(page) =
+            list(state, PathParam(kind.plural), QueryParams(ResourceQuery::default())).await.unwrap();
         shown.extend(page.items.into_iter().map(|document| serde_json::to_value(document).unwrap()));
     }
     assert_eq!(shown.len(), 5, "{shown:#?}");
-    assert_eq!(actions(&applied(&fixture, &shown).await), [Action::Unchanged; 5]);
+    assert_eq!(actions(&applied(&fixture, &shown).await), [ApplyAction::Unchanged; 5]);
     fixture.stop().await;
 }
 
@@ -443,7 +457,7 @@ async fn resources_are_paged_and_deleted() {
         loop {
             let query = ResourceQuery { limit: Some(2), after: after.take() };
             let Json(page) =
-                list(State(fixture.hub.clone()), Segment(kind.into()), Ask(query)).await.unwrap();
+                list(State(fixture.state.clone()), PathParam(kind.into()), QueryParams(query)).await.unwrap();
             names.extend(page.items.into_iter().map(|document| document.metadata.name));
             match page.next {
                 Some(next) => after = Some(next),
@@ -454,9 +468,13 @@ async fn resources_are_paged_and_deleted() {
     }
     let delete = async |kind: &str, name: &str| {
         let path = Path((kind.to_owned(), name.to_owned()));
-        let answer =
-            remove(State(fixture.hub.clone()), Actor("test".into()), Extension(Operator::shared()), path)
-                .await;
+        let answer = remove(
+            State(fixture.state.clone()),
+            AuditActor("test".into()),
+            Extension(AdminPrincipal::shared()),
+            path,
+        )
+        .await;
         answer.map(drop).map_err(|error| (error.status.as_u16(), error.problem.reason))
     };
     assert_eq!(delete("Service", "a.shop").await, Err((409, "service-exported".into())));
@@ -476,7 +494,7 @@ async fn documents_may_be_larger_than_other_requests() {
     declare(&fixture, "orders.shop").await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
-    let routes = crate::admin::router(fixture.hub.clone(), fixture.peers.clone(), "sesame".into());
+    let routes = crate::admin::router(fixture.state.clone(), fixture.peers.clone(), "sesame".into());
     let service = routes.into_make_service_with_connect_info::<std::net::SocketAddr>();
     tokio::spawn(async move { axum::serve(listener, service).await });
     let ask = async |request: &str, body: &str| {
@@ -484,11 +502,11 @@ async fn documents_may_be_larger_than_other_requests() {
         (status, serde_json::from_str::<Value>(&body).unwrap_or_else(|error| panic!("{error}: {body}")))
     };
     let mut document = doc("Export", "orders.shop", json!({}));
-    document["status"] = json!({ "padding": "x".repeat(crate::admin::MAX_BODY) });
+    document["status"] = json!({ "padding": "x".repeat(crate::admin::MAX_BODY_BYTES) });
     let body = json!({ "documents": [document] }).to_string();
     let (status, applied) = ask("POST /v1/apply", &body).await;
     assert_eq!((status, &applied["documents"][0]["action"]), (200, &json!("created")), "{applied}");
-    let (status, problem) = ask("POST /v1/apply", &"x".repeat(MAX_BODY + 1)).await;
+    let (status, problem) = ask("POST /v1/apply", &"x".repeat(MAX_BODY_BYTES + 1)).await;
     assert_eq!((status, &problem["reason"]), (413, &json!("too-large")), "{problem}");
     let empty = format!(r#"{{ "documents": [{}0] }}"#, "0,".repeat(MAX_DOCUMENTS));
     let (status, problem) = ask("POST /v1/apply", &empty).await;
@@ -507,9 +525,9 @@ async fn documents_may_be_larger_than_other_requests() {
 #[test]
 fn a_kind_is_found_by_any_of_its_names() {
     for name in ["Export", "export", "exports", "EXPORTS"] {
-        assert_eq!(find(name).map(|(_, kind)| kind.name()), Some("Export"), "{name}");
+        assert_eq!(find_kind(name).map(|(_, kind)| kind.name()), Some("Export"), "{name}");
     }
-    assert!(no_kind("Exprot").contains("did you mean \"Export\"?"));
+    assert!(unknown_kind_message("Exprot").contains("did you mean \"Export\"?"));
 }
 
 /// The schema and the decoder are of one type; this holds that the schema says what operators need to know.
@@ -537,32 +555,32 @@ fn schemas_say_what_there_is() {
 async fn transit_is_turned_on_and_off() {
     let fixture = Fixture::start().await;
     link(&fixture, "phx").await;
-    let transit = || fixture.hub.catalog().link(&"phx".parse().unwrap()).unwrap().transit;
+    let transit = || fixture.state.catalog().link(&"phx".parse().unwrap()).unwrap().transit;
     for on in [true, false] {
         let document = [doc("Link", "phx", json!({ "transit": on }))];
         let made = applied(&fixture, &document).await;
-        assert_eq!(actions(&made), [Action::Configured]);
+        assert_eq!(actions(&made), [ApplyAction::Configured]);
         let change = &made[0].changes[0];
         assert_eq!(
             (change.path.as_str(), &change.from, &change.to),
             ("spec.transit", &json!(!on), &json!(on))
         );
         assert_eq!(transit(), on);
-        assert_eq!(actions(&applied(&fixture, &document).await), [Action::Unchanged]);
+        assert_eq!(actions(&applied(&fixture, &document).await), [ApplyAction::Unchanged]);
     }
     fixture.stop().await;
 }
 
 /// What `documents` take, as it is now.
-fn planned(fixture: &Fixture, documents: &[Value]) -> Vec<Planned> {
-    let ground = Ground {
-        catalog: fixture.hub.catalog(),
-        own: fixture.hub.node.cluster().name.clone(),
+fn planned(fixture: &Fixture, documents: &[Value]) -> Vec<DocumentPlan> {
+    let ground = PlanContext {
+        catalog: fixture.state.catalog(),
+        own: fixture.state.node.cluster().name.clone(),
         now: causeway_runtime::clock::unix_now(),
         by: "test".into(),
-        together: plan::subjects(documents),
+        batch: plan::document_keys(documents),
     };
-    plan::plan(&ground, documents).unwrap_or_else(|found| panic!("{:?}", found.mistakes))
+    plan::plan(&ground, documents).unwrap_or_else(|found| panic!("{:?}", found.errors))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -593,14 +611,14 @@ async fn what_somebody_else_changed_meanwhile_is_not_taken_back() {
     ] {
         let mine = planned(&fixture, std::slice::from_ref(mine));
         applied(&fixture, std::slice::from_ref(theirs)).await;
-        let before = fixture.hub.catalog();
-        let refused = run::run(&fixture.hub, &Actor("test".into()), mine).await.err().unwrap();
+        let before = fixture.state.catalog();
+        let refused = execute::execute(&fixture.state, &AuditActor("test".into()), mine).await.err().unwrap();
         let (status, problem) = (refused.status.as_u16(), refused.problem);
         assert_eq!((status, problem.reason.as_str()), (409, "resource-changed"), "{problem:?}");
         for part in [resource, "by somebody else meanwhile", "run this again", "0 of 1"] {
             assert!(problem.message.contains(part), "{part}: {}", problem.message);
         }
-        let now = fixture.hub.catalog();
+        let now = fixture.state.catalog();
         assert_eq!(before.links().collect::<Vec<_>>(), now.links().collect::<Vec<_>>());
         assert_eq!(before.exports().collect::<Vec<_>>(), now.exports().collect::<Vec<_>>());
     }
@@ -618,23 +636,23 @@ async fn what_was_done_of_a_document_that_failed_half_way_is_told() {
     let mut plans = planned(&fixture, std::slice::from_ref(&document));
     assert_eq!(plans[0].steps.len(), 2);
     // between the two somebody sets the policy
-    let plan::Deed::Change(second) = &mut plans[0].steps[1].deed else { panic!("no change") };
-    second.was = causeway_catalog::Witness::Link(None);
-    let refused = run::run(&fixture.hub, &Actor("test".into()), plans).await.err().unwrap();
+    let plan::StepAction::Change(second) = &mut plans[0].steps[1].action else { panic!("no change") };
+    second.was = causeway_catalog::Precondition::Link(None);
+    let refused = execute::execute(&fixture.state, &AuditActor("test".into()), plans).await.err().unwrap();
     let problem = refused.problem;
     assert_eq!(
         (problem.documents[0].state, &problem.documents[0].done[..]),
-        (Progress::Failed, &["spec.stale".to_owned()][..])
+        (ApplyProgress::Failed, &["spec.stale".to_owned()][..])
     );
     for part in ["Link phx: ", "spec.stale of it was done before", "0 of 1"] {
         assert!(problem.message.contains(part), "{part}: {}", problem.message);
     }
-    let (phx, catalog) = ("phx".parse().unwrap(), fixture.hub.catalog());
+    let (phx, catalog) = ("phx".parse().unwrap(), fixture.state.catalog());
     assert_eq!(
         (catalog.link(&phx).unwrap().stale, catalog.link(&phx).unwrap().paused),
         (StalePolicy::Fence, false)
     );
-    assert_eq!(actions(&applied(&fixture, &[document]).await), [Action::Configured]);
-    assert!(fixture.hub.catalog().link(&phx).unwrap().paused);
+    assert_eq!(actions(&applied(&fixture, &[document]).await), [ApplyAction::Configured]);
+    assert!(fixture.state.catalog().link(&phx).unwrap().paused);
     fixture.stop().await;
 }

@@ -1,35 +1,36 @@
 //! Everything that this gateway knows of one service.
 
-use super::view::{Around, endpoint, shown};
+use super::view::{OfferContext, endpoint, service_to_api};
 use crate::admin::api::{
-    Endpoint, LeftOut, OfferDetail, PathGateway, ServiceDetail, ServiceLink, ServiceVip,
+    EndpointInfo, ExcludedOffer, OfferDetail, PathGateway, ServiceDetail, ServiceLink, ServiceVip,
 };
-use crate::hub::{Hub, Soft};
 use crate::links;
-use causeway_catalog::{Catalog, Link};
-use causeway_federation::{Conflict, Merged};
+use crate::state::{GatewayState, SoftState};
+use causeway_catalog::{Catalog, LinkRecord};
+use causeway_federation::{MergedOffers, OfferConflict};
 use causeway_forwarder::PathStatus;
 use causeway_model::{ClusterId, GatewayFacts, Health, HostPort, NodeId, ServiceName, VipName};
-use causeway_presence::Row;
+use causeway_presence::WorkloadRow;
 use std::time::Instant;
 
 /// The most endpoints of this cluster that are shown.
 const MAX_ENDPOINTS: usize = 1000;
 
 /// Everything about the service of that name; nothing when nobody offers it.
-pub(super) async fn detail(hub: &Hub, name: &ServiceName) -> Option<ServiceDetail> {
+pub(super) async fn detail(state: &GatewayState, name: &ServiceName) -> Option<ServiceDetail> {
     let started = Instant::now();
-    let own = hub.node.cluster().id;
-    let read = |catalog: &Catalog, soft: &Soft, merged: Merged| {
-        let shown = shown(&merged.view, &Around::of(own, catalog, soft, &merged.view));
-        let left_out: Vec<LeftOut> =
+    let own = state.node.cluster().id;
+    let read = |catalog: &Catalog, soft: &SoftState, merged: MergedOffers| {
+        let shown = service_to_api(&merged.view, &OfferContext::new(own, catalog, soft, &merged.view));
+        let left_out: Vec<ExcludedOffer> =
             merged.conflicts.iter().map(|conflict| left_out(catalog, conflict)).collect();
-        let endpoints: Vec<Endpoint> =
-            soft.presence.endpoints(name).filter_map(|row| local(row, name)).collect();
+        let endpoints: Vec<EndpointInfo> =
+            soft.presence.endpoints(name).filter_map(|row| local_endpoint(row, name)).collect();
         (catalog.revision(), shown, left_out, endpoints)
     };
     let names = std::slice::from_ref(name);
-    let (revision, service, left_out, mut endpoints) = hub.services(names, hub.operator(), read).pop()?;
+    let (revision, service, left_out, mut endpoints) =
+        state.services(names, state.operator_requester(), read).pop()?;
     if service.offers.is_empty() && left_out.is_empty() {
         return None;
     }
@@ -37,24 +38,24 @@ pub(super) async fn detail(hub: &Hub, name: &ServiceName) -> Option<ServiceDetai
         (a.health != "healthy", &a.zone, &a.workload).cmp(&(b.health != "healthy", &b.zone, &b.workload))
     });
     endpoints.truncate(MAX_ENDPOINTS);
-    let (catalog, paths) = (hub.catalog(), hub.forwarder.paths());
-    let vips = vips(hub, &catalog, name);
+    let (catalog, paths) = (state.catalog(), state.forwarder.paths());
+    let vips = vips(state, &catalog, name);
     let offers = service.offers.into_iter().map(|mut offer| {
         let link = catalog.links().find(|link| link.peer.name.as_str() == offer.cluster);
         if let Some(link) = link.filter(|_| offer.origin != "local") {
             let across =
                 |facts: &GatewayFacts| gateway(facts, &facts.link_addrs, Some(link.peer.id), None, &paths);
             let gateways = link.gateways.values().map(across).collect();
-            return OfferDetail { offer, link: Some(over(hub, link)), gateways };
+            return OfferDetail { offer, link: Some(link_to_api(state, link)), gateways };
         }
         offer.endpoints = std::mem::take(&mut endpoints);
-        let here = Some(hub.node.id());
+        let here = Some(state.node.id());
         let sibling = |facts: &GatewayFacts| gateway(facts, &facts.cluster_addrs, None, here, &paths);
-        OfferDetail { offer, link: None, gateways: hub.gateways().iter().map(sibling).collect() }
+        OfferDetail { offer, link: None, gateways: state.gateways().iter().map(sibling).collect() }
     });
     Some(ServiceDetail {
         name: service.name,
-        node: hub.node.id().to_string(),
+        node: state.node.id().to_string(),
         revision: revision.0,
         vips,
         offers: offers.collect(),
@@ -64,8 +65,8 @@ pub(super) async fn detail(hub: &Hub, name: &ServiceName) -> Option<ServiceDetai
 }
 
 /// The virtual addresses of the service: wherever it runs first, then in each cluster.
-fn vips(hub: &Hub, catalog: &Catalog, service: &ServiceName) -> Vec<ServiceVip> {
-    let clusters = catalog.links().map(|link| &link.peer.name).chain([&hub.node.cluster().name]);
+fn vips(state: &GatewayState, catalog: &Catalog, service: &ServiceName) -> Vec<ServiceVip> {
+    let clusters = catalog.links().map(|link| &link.peer.name).chain([&state.node.cluster().name]);
     let pinned = clusters.map(|cluster| VipName { service: service.clone(), cluster: Some(cluster.clone()) });
     let mut names: Vec<VipName> = pinned.collect();
     names.push(service.clone().into());
@@ -77,23 +78,23 @@ fn vips(hub: &Hub, catalog: &Catalog, service: &ServiceName) -> Vec<ServiceVip> 
     names.into_iter().filter_map(shown).collect()
 }
 
-fn left_out(catalog: &Catalog, conflict: &Conflict) -> LeftOut {
+fn left_out(catalog: &Catalog, conflict: &OfferConflict) -> ExcludedOffer {
     let link = catalog.link_by_id(conflict.cluster);
-    LeftOut {
+    ExcludedOffer {
         cluster: link.map_or_else(|| conflict.cluster.to_string(), |link| link.peer.name.to_string()),
-        reason: conflict.why.reason().to_owned(),
-        why: conflict.why.to_string(),
+        reason: conflict.reason.reason().to_owned(),
+        why: conflict.reason.to_string(),
     }
 }
 
 /// An endpoint of this cluster.
-fn local(row: &Row, name: &ServiceName) -> Option<Endpoint> {
+fn local_endpoint(row: &WorkloadRow, name: &ServiceName) -> Option<EndpointInfo> {
     let health: Health = row.service(name)?.health;
     Some(endpoint(row.workload, &row.locality, health, row.weight.clamp(1, 1000)))
 }
 
-fn over(hub: &Hub, link: &Link) -> ServiceLink {
-    let (state, stale_for) = links::state(hub, link);
+fn link_to_api(gateway_state: &GatewayState, link: &LinkRecord) -> ServiceLink {
+    let (state, stale_for) = links::link_state(gateway_state, link);
     ServiceLink {
         state: state.to_string(),
         stale_for: stale_for.map(|silent| silent.as_secs()),

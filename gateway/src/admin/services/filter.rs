@@ -1,36 +1,37 @@
 //! Which services are asked for.
 
-use super::pattern::Pattern;
-use crate::admin::api::{HealthIs, Offer, OfferOrigin, Service, ServiceQuery};
+use super::pattern::ServiceNamePattern;
+use crate::admin::api::{OfferHealth, OfferInfo, OfferOrigin, ServiceInfo, ServiceQuery};
 use crate::admin::error::ApiError;
-use crate::admin::extract::{parse, parse_if};
+use crate::admin::extract::{parse_field, parse_optional_field};
 use causeway_model::{ClusterName, Label, ServiceName, ServicePort};
 
 /// Which services are asked for: those of a name, one of whose offers is as it says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Filter {
+pub(super) struct ServiceFilter {
     /// Nothing when no name can be meant.
-    pub(super) names: Option<Pattern>,
+    pub(super) names: Option<ServiceNamePattern>,
     region: Option<String>,
     zone: Option<String>,
     cluster: Option<ClusterName>,
-    health: Option<HealthIs>,
+    health: Option<OfferHealth>,
     stale: bool,
     origin: Option<OfferOrigin>,
-    port: Option<Port>,
+    port: Option<PortFilter>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Port {
+enum PortFilter {
     Number(u16),
     /// As an offer has it as text.
     Exact(String),
 }
 
-impl Filter {
-    pub(super) fn of(query: &ServiceQuery) -> Result<Self, ApiError> {
-        let pattern: Pattern = parse_if("name", query.name.as_deref())?.unwrap_or_default();
-        let namespace: Option<Label> = parse_if("namespace", query.namespace.as_deref())?;
+impl ServiceFilter {
+    pub(super) fn from_query(query: &ServiceQuery) -> Result<Self, ApiError> {
+        let pattern: ServiceNamePattern =
+            parse_optional_field("name", query.name.as_deref())?.unwrap_or_default();
+        let namespace: Option<Label> = parse_optional_field("namespace", query.namespace.as_deref())?;
         Ok(Self {
             names: match namespace {
                 Some(namespace) => pattern.within(&namespace),
@@ -38,7 +39,7 @@ impl Filter {
             },
             region: query.region.clone(),
             zone: query.zone.clone(),
-            cluster: parse_if("cluster", query.cluster.as_deref())?,
+            cluster: parse_optional_field("cluster", query.cluster.as_deref())?,
             health: query.health,
             stale: query.stale,
             origin: query.origin,
@@ -52,28 +53,28 @@ impl Filter {
     }
 
     /// Whether `service`, whose name is fine, is among them.
-    pub(super) fn takes(&self, service: &Service) -> bool {
-        self.takes_any_offer() || service.offers.iter().any(|offer| self.takes_offer(offer))
+    pub(super) fn matches(&self, service: &ServiceInfo) -> bool {
+        self.has_no_offer_filter() || service.offers.iter().any(|offer| self.matches_offer(offer))
     }
 
-    fn takes_any_offer(&self) -> bool {
+    fn has_no_offer_filter(&self) -> bool {
         *self == Self { names: self.names.clone(), ..Self::default() }
     }
 
-    fn takes_offer(&self, offer: &Offer) -> bool {
+    fn matches_offer(&self, offer: &OfferInfo) -> bool {
         let is = |wanted: &Option<String>, found: &str| wanted.as_ref().is_none_or(|wanted| wanted == found);
         is(&self.region, &offer.region)
             && self.zone.as_ref().is_none_or(|zone| offer.zones.contains(zone))
             && self.cluster.as_ref().is_none_or(|cluster| cluster.as_str() == offer.cluster)
             && self.health.is_none_or(|health| health == health_of(offer))
             && (!self.stale || offer.stale_for.is_some())
-            && self.origin.is_none_or(|origin| origin_word(origin) == offer.origin)
-            && self.port.as_ref().is_none_or(|port| offer.ports.iter().any(|found| port.is(found)))
+            && self.origin.is_none_or(|origin| origin_label(origin) == offer.origin)
+            && self.port.as_ref().is_none_or(|port| offer.ports.iter().any(|found| port.matches(found)))
     }
 }
 
-impl Port {
-    fn is(&self, found: &str) -> bool {
+impl PortFilter {
+    fn matches(&self, found: &str) -> bool {
         match self {
             Self::Number(port) => found.split('/').next().and_then(|text| text.parse().ok()) == Some(*port),
             Self::Exact(port) => port == found,
@@ -81,21 +82,25 @@ impl Port {
     }
 }
 
-fn port(text: &str) -> Result<Port, ApiError> {
-    let parsed: ServicePort = parse("port", text)?;
-    Ok(if text.contains('/') { Port::Exact(parsed.to_string()) } else { Port::Number(parsed.port) })
+fn port(text: &str) -> Result<PortFilter, ApiError> {
+    let parsed: ServicePort = parse_field("port", text)?;
+    Ok(if text.contains('/') {
+        PortFilter::Exact(parsed.to_string())
+    } else {
+        PortFilter::Number(parsed.port)
+    })
 }
 
-fn health_of(offer: &Offer) -> HealthIs {
+fn health_of(offer: &OfferInfo) -> OfferHealth {
     match (offer.healthy, offer.total) {
-        (_, 0) => HealthIs::None,
-        (0, _) => HealthIs::Unhealthy,
-        _ => HealthIs::Healthy,
+        (_, 0) => OfferHealth::None,
+        (0, _) => OfferHealth::Unhealthy,
+        _ => OfferHealth::Healthy,
     }
 }
 
-/// As [`Offer::origin`] says it.
-pub(super) fn origin_word(origin: OfferOrigin) -> &'static str {
+/// As [`OfferInfo::origin`] says it.
+pub(super) fn origin_label(origin: OfferOrigin) -> &'static str {
     match origin {
         OfferOrigin::Local => "local",
         OfferOrigin::Imported => "imported",
@@ -107,13 +112,13 @@ mod tests {
     use super::super::view::tests::{offer, service};
     use super::*;
 
-    fn takes(query: &ServiceQuery, service: &Service) -> bool {
-        Filter::of(query).unwrap().takes(service)
+    fn takes(query: &ServiceQuery, service: &ServiceInfo) -> bool {
+        ServiceFilter::from_query(query).unwrap().matches(service)
     }
 
     #[test]
     fn names_ports_and_clusters_are_checked() {
-        let field = |query: ServiceQuery| Filter::of(&query).unwrap_err().problem.message;
+        let field = |query: ServiceQuery| ServiceFilter::from_query(&query).unwrap_err().problem.message;
         let query = ServiceQuery::default;
         assert!(field(ServiceQuery { name: Some("A.b".into()), ..query() }).starts_with("name: "));
         assert!(field(ServiceQuery { namespace: Some("a.b".into()), ..query() }).starts_with("namespace: "));
@@ -145,19 +150,19 @@ mod tests {
 
     #[test]
     fn health_staleness_origin_zone_and_port() {
-        let with = |healthy, total| Offer { healthy, total, ..offer("phx", "r") };
-        let of = |offer: Offer| service("a.b", vec![offer]);
+        let with = |healthy, total| OfferInfo { healthy, total, ..offer("phx", "r") };
+        let of = |offer: OfferInfo| service("a.b", vec![offer]);
         let health = |health| ServiceQuery { health: Some(health), ..ServiceQuery::default() };
         for (found, healthy, total) in
-            [(HealthIs::Healthy, 1, 2), (HealthIs::Unhealthy, 0, 2), (HealthIs::None, 0, 0)]
+            [(OfferHealth::Healthy, 1, 2), (OfferHealth::Unhealthy, 0, 2), (OfferHealth::None, 0, 0)]
         {
-            for asked in [HealthIs::Healthy, HealthIs::Unhealthy, HealthIs::None] {
+            for asked in [OfferHealth::Healthy, OfferHealth::Unhealthy, OfferHealth::None] {
                 assert_eq!(takes(&health(asked), &of(with(healthy, total))), asked == found);
             }
         }
         let stale = ServiceQuery { stale: true, ..ServiceQuery::default() };
         assert!(!takes(&stale, &of(with(1, 1))));
-        assert!(takes(&stale, &of(Offer { stale_for: Some(0), ..with(1, 1) })));
+        assert!(takes(&stale, &of(OfferInfo { stale_for: Some(0), ..with(1, 1) })));
         let origin = |origin| ServiceQuery { origin: Some(origin), ..ServiceQuery::default() };
         assert!(
             takes(&origin(OfferOrigin::Imported), &of(with(1, 1)))

@@ -5,16 +5,16 @@ use std::ops::Bound;
 use std::str::FromStr;
 
 /// The smallest label there is.
-const FIRST: &str = "0";
+const MIN_LABEL: &str = "0";
 
 /// Which names are meant: a pattern for either part, in which `*` stands for any characters.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Pattern {
+pub(super) struct ServiceNamePattern {
     service: String,
     namespace: String,
 }
 
-impl Default for Pattern {
+impl Default for ServiceNamePattern {
     fn default() -> Self {
         Self { service: "*".into(), namespace: "*".into() }
     }
@@ -25,24 +25,24 @@ impl Default for Pattern {
 #[error(
     "{0:?} is no pattern of names: write SERVICE.NAMESPACE or SERVICE, in small letters, digits and hyphens, with * for any part"
 )]
-pub(super) struct NoPattern(String);
+pub(super) struct ServicePatternError(String);
 
-impl FromStr for Pattern {
-    type Err = NoPattern;
+impl FromStr for ServiceNamePattern {
+    type Err = ServicePatternError;
 
-    fn from_str(text: &str) -> Result<Self, NoPattern> {
+    fn from_str(text: &str) -> Result<Self, ServicePatternError> {
         let (service, namespace) = text.split_once('.').unwrap_or((text, "*"));
         let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-*".contains(&byte);
         let fine = |part: &str| (1..=64).contains(&part.len()) && part.bytes().all(plain);
         if fine(service) && fine(namespace) {
             Ok(Self { service: service.to_owned(), namespace: namespace.to_owned() })
         } else {
-            Err(NoPattern(text.chars().take(160).collect()))
+            Err(ServicePatternError(text.chars().take(160).collect()))
         }
     }
 }
 
-impl Pattern {
+impl ServiceNamePattern {
     /// The names of this pattern that are in `namespace`; nothing when there can be none.
     pub(super) fn within(self, namespace: &Label) -> Option<Self> {
         let fits = matches(&self.namespace, namespace.as_str());
@@ -54,13 +54,13 @@ impl Pattern {
     }
 
     /// Where the names of this pattern begin, or earlier.
-    pub(super) fn begin(&self) -> Bound<ServiceName> {
-        let (service, namespace) = (literal(&self.service), literal(&self.namespace));
+    pub(super) fn lower_bound(&self) -> Bound<ServiceName> {
+        let (service, namespace) = (literal_prefix(&self.service), literal_prefix(&self.namespace));
         // a prefix that ends in a hyphen is no label, but what is before the hyphen is one, and comes before
         let label = |text: &str| text.trim_end_matches('-').parse::<Label>().ok();
         let Some(namespace_label) = label(namespace) else { return Bound::Unbounded };
         let service = if namespace == self.namespace { label(service) } else { None };
-        match service.or_else(|| label(FIRST)) {
+        match service.or_else(|| label(MIN_LABEL)) {
             Some(service) => Bound::Included(ServiceName::new(service, namespace_label)),
             None => Bound::Unbounded,
         }
@@ -69,7 +69,7 @@ impl Pattern {
     /// Whether no name from `name` on is of this pattern.
     pub(super) fn is_past(&self, name: &ServiceName) -> bool {
         let beyond = |part: &str, pattern: &str| {
-            let prefix = literal(pattern);
+            let prefix = literal_prefix(pattern);
             if prefix == pattern { part > pattern } else { part > prefix && !part.starts_with(prefix) }
         };
         let (service, namespace) = (name.service().as_str(), name.namespace().as_str());
@@ -78,7 +78,7 @@ impl Pattern {
 }
 
 /// What stands before the first star.
-fn literal(pattern: &str) -> &str {
+fn literal_prefix(pattern: &str) -> &str {
     pattern.split('*').next().unwrap_or_default()
 }
 
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn pattern(text: &str) -> Pattern {
+    fn pattern(text: &str) -> ServiceNamePattern {
         text.parse().unwrap()
     }
 
@@ -134,7 +134,7 @@ mod tests {
             assert!(pattern(text).matches(&name(fits)) && !pattern(text).matches(&name(not)), "{text}");
         }
         for wrong in ["", ".", "a.", "A.b", "a.b.c", "ä", "a b", &"a".repeat(65)] {
-            assert!(wrong.parse::<Pattern>().is_err(), "{wrong}");
+            assert!(wrong.parse::<ServiceNamePattern>().is_err(), "{wrong}");
         }
     }
 
@@ -156,7 +156,7 @@ mod tests {
             for name in names.iter().map(|text| name(text)) {
                 if pattern.matches(&name) {
                     prop_assert!(!pattern.is_past(&name), "{name} {text}");
-                    let begins = match pattern.begin() {
+                    let begins = match pattern.lower_bound() {
                         Bound::Included(first) => first <= name,
                         _ => true,
                     };

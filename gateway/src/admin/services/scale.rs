@@ -1,10 +1,10 @@
 //! Pages and lists of many services: 20,000 of linked clusters beside those of its own. `tests/bench/scale` measures them with 100,000.
 
-use super::filter::Filter;
-use super::page::{Page, page};
-use crate::admin::api::{ServicePage, ServiceQuery, SortBy};
-use crate::hub::fixture::Fixture;
-use crate::hub::{Hub, names_from};
+use super::filter::ServiceFilter;
+use super::page::{PageRequest, page};
+use crate::admin::api::{ServiceOrder, ServicePage, ServiceQuery};
+use crate::state::fixture::Fixture;
+use crate::state::{GatewayState, names_from};
 use causeway_catalog::{
     Catalog, Command, CreateToken, EstablishLink, MergeRule, RemoveService, ServiceDeclaration, TokenId,
     TokenKind,
@@ -47,7 +47,7 @@ fn facts(number: u32) -> ClusterFacts {
 }
 
 /// Links with a cluster.
-async fn link(hub: &Hub, peer: &ClusterFacts) {
+async fn link(state: &GatewayState, peer: &ClusterFacts) {
     let ca = ClusterCa::create(&peer.trust_domain, SystemTime::now()).unwrap();
     let gateway = GatewayFacts {
         node: NodeId(7),
@@ -64,16 +64,16 @@ async fn link(hub: &Hub, peer: &ClusterFacts) {
         key: [3; 32].into(),
         merge_namespaces: MergeRule::All,
     };
-    hub.propose("test", link).await.unwrap();
-    let deadline = Instant::now() + crate::hub::fixture::SOON;
-    while hub.with_peer(peer.id, |_| ()).is_none() {
+    state.propose("test", link).await.unwrap();
+    let deadline = Instant::now() + crate::state::fixture::SOON;
+    while state.with_peer(peer.id, |_| ()).is_none() {
         assert!(Instant::now() < deadline, "the link does not come up");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
 /// Takes what that cluster's gateway tells: its services are in a namespace of its own, but for one that every cluster has.
-fn import(hub: &Hub, peer: &ClusterFacts) {
+fn import(state: &GatewayState, peer: &ClusterFacts) {
     let summary = |index: usize| ExportSummary {
         name: if index == 0 { name("all", 0) } else { name(peer.name.as_str(), index) },
         handle: ServiceHandle(index as u64 + 1),
@@ -85,30 +85,32 @@ fn import(hub: &Hub, peer: &ClusterFacts) {
     };
     let all: Vec<ExportSummary> = (0..IMPORTS).map(summary).collect();
     let frames: Vec<&[ExportSummary]> = all.chunks(MAX_EXPORTS_PER_FRAME).collect();
-    hub.with_peer_mut(peer.id, |known| {
-        let (now, node) = (Instant::now(), NodeId(7));
-        known.imports.handle_open(now, node).unwrap();
-        let mut change = causeway_federation::ImportChange::default();
-        for (index, upserts) in frames.iter().enumerate() {
-            let part = SnapshotPart { index: u32::try_from(index).unwrap(), last: index + 1 == frames.len() };
-            let frame = Exports {
-                epoch: Epoch(1),
-                from: Revision(0),
-                to: Revision(1),
-                snapshot: Some(part),
-                upserts: upserts.to_vec(),
-                removed: Vec::new(),
-            };
-            change = known.imports.handle_exports(now, node, frame).unwrap();
-        }
-        ((), change)
-    })
-    .unwrap();
+    state
+        .with_peer_mut(peer.id, |known| {
+            let (now, node) = (Instant::now(), NodeId(7));
+            known.imports.handle_open(now, node).unwrap();
+            let mut change = causeway_federation::ImportChange::default();
+            for (index, upserts) in frames.iter().enumerate() {
+                let part =
+                    SnapshotPart { index: u32::try_from(index).unwrap(), last: index + 1 == frames.len() };
+                let frame = Exports {
+                    epoch: Epoch(1),
+                    from: Revision(0),
+                    to: Revision(1),
+                    snapshot: Some(part),
+                    upserts: upserts.to_vec(),
+                    removed: Vec::new(),
+                };
+                change = known.imports.handle_exports(now, node, frame).unwrap();
+            }
+            ((), change)
+        })
+        .unwrap();
 }
 
-fn token(hub: &Hub, names: Vec<ServiceName>) -> CreateToken {
+fn token(state: &GatewayState, names: Vec<ServiceName>) -> CreateToken {
     let declared = names.into_iter().map(|name| ServiceDeclaration { name, ports: PortSet::default() });
-    let identity = format!("spiffe://{}/ns/a/sa/b", hub.node.cluster().trust_domain).parse().unwrap();
+    let identity = format!("spiffe://{}/ns/a/sa/b", state.node.cluster().trust_domain).parse().unwrap();
     CreateToken {
         id: TokenId(rand::random()),
         verifier: [1; 32].into(),
@@ -118,8 +120,8 @@ fn token(hub: &Hub, names: Vec<ServiceName>) -> CreateToken {
     }
 }
 
-async fn declare(hub: &Hub, names: Vec<ServiceName>) {
-    hub.propose("test", token(hub, names)).await.unwrap();
+async fn declare(state: &GatewayState, names: Vec<ServiceName>) {
+    state.propose("test", token(state, names)).await.unwrap();
 }
 
 /// A gateway with all of them; its own are in namespaces before, between and behind those of others.
@@ -128,20 +130,22 @@ async fn filled() -> (Fixture, Vec<ServiceName>) {
     let mut all = BTreeSet::from([name("all", 0)]);
     for number in 0..CLUSTERS {
         let peer = facts(number);
-        link(&gateway.hub, &peer).await;
-        import(&gateway.hub, &peer);
+        link(&gateway.state, &peer).await;
+        import(&gateway.state, &peer);
         all.extend((1..IMPORTS).map(|index| name(peer.name.as_str(), index)));
     }
     for namespace in ["a", "c5", "z"] {
         let own: Vec<ServiceName> = (0..LOCAL).map(|index| name(namespace, index * 3 + 20_000)).collect();
         all.extend(own.iter().cloned());
-        declare(&gateway.hub, own).await;
+        declare(&gateway.state, own).await;
     }
     (gateway, all.into_iter().collect())
 }
 
-async fn ask(hub: &Hub, query: ServiceQuery) -> ServicePage {
-    page(hub, Filter::of(&query).unwrap(), Page::of(&query).unwrap()).await.unwrap()
+async fn ask(state: &GatewayState, query: ServiceQuery) -> ServicePage {
+    page(state, ServiceFilter::from_query(&query).unwrap(), PageRequest::from_query(&query).unwrap())
+        .await
+        .unwrap()
 }
 
 fn names(page: &ServicePage) -> Vec<ServiceName> {
@@ -161,7 +165,7 @@ async fn a_page_anywhere_looks_at_no_more_than_it_has(gateway: &Fixture, all: &[
     let mut took = Vec::new();
     for index in (0..all.len()).step_by(all.len() / 20) {
         let query = ServiceQuery { after: Some(all[index].to_string()), ..ServiceQuery::default() };
-        let page = ask(&gateway.hub, query).await;
+        let page = ask(&gateway.state, query).await;
         let expected: Vec<ServiceName> = all[index + 1..].iter().take(100).cloned().collect();
         assert_eq!(names(&page), expected, "after {}", all[index]);
         assert!(page.looked_at <= 101, "{} for {}", page.looked_at, page.services.len());
@@ -172,26 +176,26 @@ async fn a_page_anywhere_looks_at_no_more_than_it_has(gateway: &Fixture, all: &[
     assert!(took < PAGE, "{took:?}");
 
     let by_name = |name: &str| ServiceQuery { name: Some(name.into()), ..ServiceQuery::default() };
-    let one = ask(&gateway.hub, by_name("s000000.all")).await;
+    let one = ask(&gateway.state, by_name("s000000.all")).await;
     assert_eq!((one.services.len(), one.looked_at), (1, 1));
     assert_eq!(one.services[0].offers.len(), CLUSTERS as usize, "the services of all clusters are one");
-    let few = ask(&gateway.hub, by_name("s00001*.c7")).await;
+    let few = ask(&gateway.state, by_name("s00001*.c7")).await;
     assert_eq!((few.services.len(), few.next), (10, None));
     assert!(few.looked_at <= 12, "{}", few.looked_at);
     let none = ServiceQuery { namespace: Some("c7".into()), ..by_name("*.c8") };
-    assert_eq!(ask(&gateway.hub, none).await.looked_at, 0);
+    assert_eq!(ask(&gateway.state, none).await.looked_at, 0);
 }
 
 /// Each of its own services beside as many of other clusters, one after the other.
 fn names_begin_anywhere_among_own_services_and_imports(gateway: &Fixture, all: &[ServiceName]) {
     let mut all = all.to_vec();
-    let mut catalog = Catalog::clone(&gateway.hub.catalog());
+    let mut catalog = Catalog::clone(&gateway.state.catalog());
     let start = catalog.revision().0;
     for (number, names) in all.clone().chunks(LOCAL).enumerate() {
         let own = |name: &ServiceName| format!("{}0.{}", name.service(), name.namespace()).parse().unwrap();
         let own: Vec<ServiceName> = names.iter().map(own).collect();
         all.extend(own.iter().cloned());
-        let command = Command { at: 1, by: "test".into(), body: token(&gateway.hub, own).into() };
+        let command = Command { at: 1, by: "test".into(), body: token(&gateway.state, own).into() };
         let applied = catalog.apply(Revision(start + number as u64 + 1), &command);
         assert!(applied.outcome.is_ok(), "{:?}", applied.outcome);
     }
@@ -202,7 +206,7 @@ fn names_begin_anywhere_among_own_services_and_imports(gateway: &Fixture, all: &
         catalog.services().len(),
         all.len()
     );
-    let soft = gateway.hub.soft();
+    let soft = gateway.state.soft();
     let peers: Vec<_> = soft.peers.values().map(|peer| &peer.imports).collect();
     let mut took = Vec::new();
     for index in (0..all.len()).step_by(all.len() / 20) {
@@ -227,7 +231,7 @@ async fn a_filter_that_takes_few_gives_pages_that_end(gateway: &Fixture, all: &[
     };
     let (mut found, mut after, mut pages, mut looked_at) = (Vec::new(), None, 0, 0);
     loop {
-        let page = ask(&gateway.hub, query(after)).await;
+        let page = ask(&gateway.state, query(after)).await;
         assert!(page.looked_at <= 10_100, "{}", page.looked_at);
         found.extend(names(&page));
         (pages, looked_at, after) = (pages + 1, looked_at + page.looked_at, page.next);
@@ -236,21 +240,26 @@ async fn a_filter_that_takes_few_gives_pages_that_end(gateway: &Fixture, all: &[
         }
     }
     let local: Vec<ServiceName> =
-        all.iter().filter(|name| gateway.hub.catalog().service(name).is_some()).cloned().collect();
+        all.iter().filter(|name| gateway.state.catalog().service(name).is_some()).cloned().collect();
     assert_eq!((found.len(), &found), (3 * LOCAL, &local));
     assert!(pages >= 2 && looked_at == all.len() as u64, "{pages} {looked_at}");
 
     let worst = ServiceQuery {
-        sort: SortBy::Healthy,
+        sort: ServiceOrder::Healthy,
         cluster: Some("c3".into()),
         limit: Some(10),
         ..ServiceQuery::default()
     };
-    let worst = ask(&gateway.hub, worst).await;
+    let worst = ask(&gateway.state, worst).await;
     assert_eq!((worst.matched, worst.next), (Some(IMPORTS as u64), None));
     assert!(worst.services.iter().all(|service| service.offers.iter().all(|offer| offer.healthy == 0)));
-    let everything = ServiceQuery { sort: SortBy::Stale, ..ServiceQuery::default() };
-    let refused = page(&gateway.hub, Filter::of(&everything).unwrap(), Page::of(&everything).unwrap()).await;
+    let everything = ServiceQuery { sort: ServiceOrder::Stale, ..ServiceQuery::default() };
+    let refused = page(
+        &gateway.state,
+        ServiceFilter::from_query(&everything).unwrap(),
+        PageRequest::from_query(&everything).unwrap(),
+    )
+    .await;
     let refused = refused.map(|page| page.matched).unwrap_err();
     assert_eq!(refused.problem.reason, "too-many-services");
 }
@@ -261,16 +270,16 @@ async fn pages_miss_and_repeat_nothing_while_services_come_and_go() {
     let (mut seen, mut after, mut round) = (Vec::new(), None, 0);
     loop {
         let page =
-            ask(&gateway.hub, ServiceQuery { limit: Some(1000), after, ..ServiceQuery::default() }).await;
+            ask(&gateway.state, ServiceQuery { limit: Some(1000), after, ..ServiceQuery::default() }).await;
         seen.extend(names(&page));
         after = page.next;
         if after.is_none() {
             break;
         }
         // one comes before and one behind where the list is, and one of those goes again
-        declare(&gateway.hub, vec![name("a0", round), name("zz", round)]).await;
+        declare(&gateway.state, vec![name("a0", round), name("zz", round)]).await;
         if round % 2 == 1 {
-            gateway.hub.propose("test", RemoveService { name: name("zz", round) }).await.unwrap();
+            gateway.state.propose("test", RemoveService { name: name("zz", round) }).await.unwrap();
         }
         round += 1;
     }

@@ -1,39 +1,40 @@
 //! One service as the admin API shows it.
 
-use crate::admin::api::{Endpoint, Offer, Service};
-use crate::admin::exports::clusters;
-use crate::hub::{Hub, Soft};
+use crate::admin::api::{EndpointInfo, OfferInfo, ServiceInfo};
+use crate::admin::exports::target_clusters;
+use crate::state::{GatewayState, SoftState};
 use causeway_catalog::Catalog;
-use causeway_federation::Merged;
+use causeway_federation::MergedOffers;
 use causeway_model::{ClusterId, Health, Locality, ServiceName, WorkloadId};
 use causeway_wire::view::{EndpointView, Offer as Offered, ServiceView};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The service of that name; nothing when nobody offers it.
-pub(super) fn service(hub: &Hub, name: &ServiceName) -> Option<Service> {
-    services(hub, std::slice::from_ref(name)).pop()
+pub(super) fn service(state: &GatewayState, name: &ServiceName) -> Option<ServiceInfo> {
+    services(state, std::slice::from_ref(name)).pop()
 }
 
 /// The services of these names; those that nobody offers are left out. The soft state is held meanwhile, so they must be few.
-pub(super) fn services(hub: &Hub, names: &[ServiceName]) -> Vec<Service> {
-    let own = hub.node.cluster().id;
-    let read = |catalog: &Catalog, soft: &Soft, merged: Merged| {
+pub(super) fn services(state: &GatewayState, names: &[ServiceName]) -> Vec<ServiceInfo> {
+    let own = state.node.cluster().id;
+    let read = |catalog: &Catalog, soft: &SoftState, merged: MergedOffers| {
         let view = merged.view;
-        (!view.offers.is_empty()).then(|| shown(&view, &Around::of(own, catalog, soft, &view)))
+        (!view.offers.is_empty())
+            .then(|| service_to_api(&view, &OfferContext::new(own, catalog, soft, &view)))
     };
-    hub.services(names, hub.operator(), read).into_iter().flatten().collect()
+    state.services(names, state.operator_requester(), read).into_iter().flatten().collect()
 }
 
 /// What an offer does not say itself.
 #[derive(Debug)]
-pub(super) struct Around {
+pub(super) struct OfferContext {
     own: ClusterId,
     exported_to: Vec<String>,
     zones: BTreeMap<ClusterId, BTreeSet<String>>,
 }
 
-impl Around {
-    pub(super) fn of(own: ClusterId, catalog: &Catalog, soft: &Soft, view: &ServiceView) -> Self {
+impl OfferContext {
+    pub(super) fn new(own: ClusterId, catalog: &Catalog, soft: &SoftState, view: &ServiceView) -> Self {
         let zones_of = |cluster: ClusterId| -> BTreeSet<String> {
             if cluster == own {
                 return soft.presence.endpoints(&view.name).map(|row| row.locality.zone.clone()).collect();
@@ -44,44 +45,52 @@ impl Around {
         };
         Self {
             own,
-            exported_to: catalog.export_of(&view.name).map(|export| clusters(&export.to)).unwrap_or_default(),
+            exported_to: catalog
+                .export_of(&view.name)
+                .map(|export| target_clusters(&export.to))
+                .unwrap_or_default(),
             zones: view.offers.iter().map(|offer| (offer.cluster.id, zones_of(offer.cluster.id))).collect(),
         }
     }
 }
 
-pub(super) fn shown(view: &ServiceView, around: &Around) -> Service {
-    Service {
+pub(super) fn service_to_api(view: &ServiceView, context: &OfferContext) -> ServiceInfo {
+    ServiceInfo {
         name: view.name.to_string(),
-        offers: view.offers.iter().map(|offered| offer(offered, around)).collect(),
+        offers: view.offers.iter().map(|offered| offer(offered, context)).collect(),
     }
 }
 
-fn offer(offered: &Offered, around: &Around) -> Offer {
+fn offer(offered: &Offered, context: &OfferContext) -> OfferInfo {
     let cluster = &offered.cluster;
-    let local = cluster.id == around.own;
-    Offer {
+    let local = cluster.id == context.own;
+    OfferInfo {
         cluster: cluster.name.to_string(),
         region: cluster.locality.region.clone(),
-        zones: around.zones.get(&cluster.id).into_iter().flatten().cloned().collect(),
+        zones: context.zones.get(&cluster.id).into_iter().flatten().cloned().collect(),
         ports: offered.ports.iter().map(|port| port.to_string()).collect(),
         healthy: offered.healthy,
         total: offered.total,
         origin: if local { "local" } else { "imported" }.to_owned(),
-        exported_to: if local { around.exported_to.clone() } else { Vec::new() },
+        exported_to: if local { context.exported_to.clone() } else { Vec::new() },
         identities: offered.identities.iter().map(ToString::to_string).collect(),
         stale_for: offered.stale_for.map(u64::from),
-        endpoints: offered.endpoints.iter().map(told).collect(),
+        endpoints: offered.endpoints.iter().map(endpoint_view_to_api).collect(),
     }
 }
 
-fn told(view: &EndpointView) -> Endpoint {
+fn endpoint_view_to_api(view: &EndpointView) -> EndpointInfo {
     endpoint(view.instance, &view.locality, view.health, view.weight)
 }
 
 /// An endpoint as the API shows it.
-pub(super) fn endpoint(instance: WorkloadId, locality: &Locality, health: Health, weight: u16) -> Endpoint {
-    Endpoint {
+pub(super) fn endpoint(
+    instance: WorkloadId,
+    locality: &Locality,
+    health: Health,
+    weight: u16,
+) -> EndpointInfo {
+    EndpointInfo {
         workload: instance.to_string(),
         region: locality.region.clone(),
         zone: locality.zone.clone(),
@@ -97,13 +106,13 @@ pub(super) mod tests {
     use causeway_wire::Cid;
 
     /// A service with these offers.
-    pub(in crate::admin::services) fn service(name: &str, offers: Vec<Offer>) -> Service {
-        Service { name: name.to_owned(), offers }
+    pub(in crate::admin::services) fn service(name: &str, offers: Vec<OfferInfo>) -> ServiceInfo {
+        ServiceInfo { name: name.to_owned(), offers }
     }
 
     /// An offer of `cluster`, which is in `region`.
-    pub(in crate::admin::services) fn offer(cluster: &str, region: &str) -> Offer {
-        Offer {
+    pub(in crate::admin::services) fn offer(cluster: &str, region: &str) -> OfferInfo {
+        OfferInfo {
             cluster: cluster.to_owned(),
             region: region.to_owned(),
             zones: vec!["AD-1".into()],
@@ -151,7 +160,7 @@ pub(super) mod tests {
             offers: vec![offered("iad", 1), offered("phx", 2)],
         };
         let zones = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        let around = Around {
+        let context = OfferContext {
             own: ClusterId::new(1).unwrap(),
             exported_to: vec!["*".into()],
             zones: [
@@ -160,7 +169,7 @@ pub(super) mod tests {
             ]
             .into(),
         };
-        let shown = shown(&view, &around);
+        let shown = service_to_api(&view, &context);
         let [local, imported] = shown.offers.as_slice() else { unreachable!() };
         assert_eq!((local.origin.as_str(), imported.origin.as_str()), ("local", "imported"));
         assert_eq!((local.exported_to.as_slice(), imported.exported_to.len()), (&["*".to_owned()][..], 0));

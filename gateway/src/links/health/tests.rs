@@ -1,8 +1,8 @@
 use super::*;
-use crate::hub::fixture::{Fixture, SOON};
 use crate::links::introduction::tests::{facts as cluster, gateway};
+use crate::state::fixture::{Fixture, SOON};
 use causeway_catalog::{AddGateway, EstablishLink, LinkKey, MergeRule};
-use causeway_federation::path::Hearing;
+use causeway_federation::path_health::ReceiveStatus;
 use causeway_identity::ClusterCa;
 use causeway_model::GatewayFacts;
 use causeway_wire::link::PairEnd;
@@ -20,10 +20,10 @@ fn end(cluster: u32, node: u64) -> PairEnd {
 }
 
 /// The health of the link between iad (1) and phx (2) at one of their gateways.
-fn health(own: GatewayId) -> Health {
+fn health(own: GatewayId) -> LinkMonitor {
     let [iad, phx] = [cluster("iad", 1), cluster("phx", 2)];
     let (own_facts, peer) = if own.cluster == iad.id { (iad, phx) } else { (phx, iad) };
-    Health::new((&own_facts, own.node), &peer)
+    LinkMonitor::new((&own_facts, own.node), &peer)
 }
 
 enum Said {
@@ -36,8 +36,8 @@ enum Said {
 struct World {
     start: Instant,
     now: Instant,
-    gateways: BTreeMap<GatewayId, Health>,
-    pulses: BTreeMap<(GatewayId, GatewayId), Pulse>,
+    gateways: BTreeMap<GatewayId, LinkMonitor>,
+    pulses: BTreeMap<(GatewayId, GatewayId), HealthFeed>,
     cut: Vec<(GatewayId, GatewayId)>,
     under_way: Vec<(Instant, GatewayId, GatewayId, Said)>,
 }
@@ -117,7 +117,7 @@ impl World {
     /// What `own` says of its pair with `peer`.
     fn words(&self, own: GatewayId, peer: GatewayId) -> String {
         let health = &self.gateways[&own];
-        health.words(health.pair(self.now, peer.node).unwrap().verdict.unwrap())
+        health.describe(health.pair(self.now, peer.node).unwrap().verdict.unwrap())
     }
 }
 
@@ -129,7 +129,10 @@ fn both_ends_measure_a_pair_and_name_the_direction_that_is_lost() {
     for (own, peer) in [(a, b), (b, a)] {
         let pair = world.gateways[&own].pair(world.now, peer.node).unwrap();
         assert!(pair.rtt.unwrap() >= LATENCY * 2 && pair.rtt.unwrap() < LATENCY * 2 + STEP * 3, "{pair:?}");
-        assert_eq!((pair.loss_in, pair.loss_out, pair.verdict), (Some(0), Some(0), Some(Verdict::Up)));
+        assert_eq!(
+            (pair.loss_in, pair.loss_out, pair.verdict),
+            (Some(0), Some(0), Some(PairConnectivity::Up))
+        );
     }
     world.cut.push((a, b));
     world.run(Duration::from_secs(3));
@@ -202,7 +205,7 @@ fn what_is_to_be_told_is_polled_in_time_and_not_all_the_time() {
     }
     assert!((20..=101).contains(&looks), "{looks}");
     let verdict = health.pair(now, NodeId(1)).unwrap().verdict;
-    assert_eq!(verdict, Some(Verdict::Silent), "nothing was ever heard");
+    assert_eq!(verdict, Some(PairConnectivity::Silent), "nothing was ever heard");
 }
 
 #[test]
@@ -223,7 +226,7 @@ fn gateways_that_are_no_more_or_are_not_wanted_are_forgotten() {
     for node in 1..=4 {
         let _ = health.handle_open(start, NodeId(node));
     }
-    let nodes = |health: &Health| health.pairs(start).iter().map(|(node, _)| node.0).collect::<Vec<_>>();
+    let nodes = |health: &LinkMonitor| health.pairs(start).iter().map(|(node, _)| node.0).collect::<Vec<_>>();
     health.sweep(start, has);
     assert_eq!(nodes(&health), [1, 2, 3, 4], "a connection stands with it");
     health.handle_closed(start, NodeId(4));
@@ -231,10 +234,10 @@ fn gateways_that_are_no_more_or_are_not_wanted_are_forgotten() {
     health.sweep(start, has);
     assert_eq!(nodes(&health), [1, 2, 3]);
     health.handle_closed(start, NodeId(2));
-    health.sweep(start + REMEMBERED, has);
+    health.sweep(start + IDLE_PAIR_RETENTION, has);
     assert_eq!(nodes(&health), [1, 2, 3], "another connection is wanted");
     let _ = health.handle_open(start, NodeId(2));
-    health.sweep(start + REMEMBERED, has);
+    health.sweep(start + IDLE_PAIR_RETENTION, has);
     assert_eq!(nodes(&health), [1, 2]);
 }
 
@@ -261,7 +264,7 @@ fn lost(from: u64, to: u64) -> PairReports {
         unix_ms: 1,
         heard_ago_ms: 2500,
         said_ago_ms: 0,
-        hearing: Hearing::OneWay.into(),
+        hearing: ReceiveStatus::OneWay.into(),
     };
     PairReports { reports: vec![report] }
 }
@@ -269,8 +272,8 @@ fn lost(from: u64, to: u64) -> PairReports {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_gateways_that_are_known_to_hold_links_are_believed() {
     let fixture = Fixture::start().await;
-    let hub = &fixture.hub;
-    let (iad, other) = (hub.node.cluster().id, NodeId(9));
+    let state = &fixture.state;
+    let (iad, other) = (state.node.cluster().id, NodeId(9));
     let ca = ClusterCa::create(&cluster("phx", 2).trust_domain, SystemTime::now()).unwrap();
     let command = EstablishLink {
         invite: None,
@@ -280,13 +283,13 @@ async fn only_gateways_that_are_known_to_hold_links_are_believed() {
         key: LinkKey([3; 32]),
         merge_namespaces: MergeRule::All,
     };
-    hub.propose("test", command).await.unwrap();
+    state.propose("test", command).await.unwrap();
     for (node, role) in [(8, GatewayRole::Forwarder), (9, GatewayRole::Gateway)] {
         let facts = GatewayFacts { node: NodeId(node), role, ..gateway(node) };
-        hub.propose("test", AddGateway { facts }).await.unwrap();
+        state.propose("test", AddGateway { facts }).await.unwrap();
     }
     let deadline = tokio::time::Instant::now() + SOON;
-    while hub.with_peer(ClusterId::new(2).unwrap(), |_| ()).is_none() {
+    while state.with_peer(ClusterId::new(2).unwrap(), |_| ()).is_none() {
         assert!(tokio::time::Instant::now() < deadline);
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -296,20 +299,24 @@ async fn only_gateways_that_are_known_to_hold_links_are_believed() {
         reports
     };
     let now = Instant::now();
-    let known = |hub: &Hub| {
-        hub.with_peer(ClusterId::new(2).unwrap(), |peer| peer.health.core.verdicts(now).len()).unwrap()
+    let known = |state: &GatewayState| {
+        state.with_peer(ClusterId::new(2).unwrap(), |peer| peer.health.core.pair_statuses(now).len()).unwrap()
     };
-    hear_sibling(hub, NodeId(8), GatewayRole::Forwarder, &said(other, 7));
-    hear_sibling(hub, NodeId(8), GatewayRole::Gateway, &said(other, 7));
-    hear_sibling(hub, NodeId(9), GatewayRole::Forwarder, &said(other, 7));
-    hear_sibling(hub, NodeId(10), GatewayRole::Gateway, &said(other, 7));
-    assert_eq!(known(hub), 0, "a forwarder, one that is known as one or was one, and one that nobody knows");
+    handle_sibling_reports(state, NodeId(8), GatewayRole::Forwarder, &said(other, 7));
+    handle_sibling_reports(state, NodeId(8), GatewayRole::Gateway, &said(other, 7));
+    handle_sibling_reports(state, NodeId(9), GatewayRole::Forwarder, &said(other, 7));
+    handle_sibling_reports(state, NodeId(10), GatewayRole::Gateway, &said(other, 7));
+    assert_eq!(
+        known(state),
+        0,
+        "a forwarder, one that is known as one or was one, and one that nobody knows"
+    );
     for (from, to) in [(NodeId(8), 7), (NodeId(10), 7), (other, 6)] {
-        hear_sibling(hub, NodeId(9), GatewayRole::Gateway, &said(from, to));
+        handle_sibling_reports(state, NodeId(9), GatewayRole::Gateway, &said(from, to));
     }
-    hear_sibling(hub, NodeId(9), GatewayRole::Gateway, &PairReports { reports: Vec::new() });
-    assert_eq!(known(hub), 0, "of gateways that neither cluster has");
-    hear_sibling(hub, NodeId(9), GatewayRole::Gateway, &said(other, 7));
-    assert_eq!(known(hub), 1);
+    handle_sibling_reports(state, NodeId(9), GatewayRole::Gateway, &PairReports { reports: Vec::new() });
+    assert_eq!(known(state), 0, "of gateways that neither cluster has");
+    handle_sibling_reports(state, NodeId(9), GatewayRole::Gateway, &said(other, 7));
+    assert_eq!(known(state), 1);
     fixture.stop().await;
 }

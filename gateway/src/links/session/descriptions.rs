@@ -1,67 +1,73 @@
 //! What the peer is told of what this cluster's platform says of its exports.
 
-use super::PeerGateway;
-use super::pace::Pace;
-use crate::hub::Hub;
-use crate::hub::descriptions::Texts;
+use super::LinkedGateway;
+use super::throttle::UpdateThrottle;
+use crate::state::GatewayState;
+use crate::state::descriptions::DescriptionMap;
 use causeway_wire::link::{Description, Descriptions, LinkMessage, MAX_DESCRIPTIONS};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 /// The least time between two looks at what is to be told.
-const EVERY: Duration = Duration::from_millis(100);
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(super) struct DescriptionNews<'h> {
-    hub: &'h Hub,
-    peer: &'h PeerGateway,
-    pace: Pace,
+pub(super) struct DescriptionUpdates<'h> {
+    state: &'h GatewayState,
+    peer: &'h LinkedGateway,
+    throttle: UpdateThrottle,
     /// What the peer knows; nothing before the first message.
-    told: Option<Texts>,
+    sent: Option<DescriptionMap>,
     messages: VecDeque<Descriptions>,
 }
 
-impl<'h> DescriptionNews<'h> {
-    pub(super) fn new(hub: &'h Hub, peer: &'h PeerGateway) -> Self {
-        Self { hub, peer, pace: Pace::new(Duration::ZERO, EVERY), told: None, messages: VecDeque::new() }
+impl<'h> DescriptionUpdates<'h> {
+    pub(super) fn new(state: &'h GatewayState, peer: &'h LinkedGateway) -> Self {
+        Self {
+            state,
+            peer,
+            throttle: UpdateThrottle::new(Duration::ZERO, MIN_INTERVAL),
+            sent: None,
+            messages: VecDeque::new(),
+        }
     }
 
     /// Something may be to be told.
-    pub(super) fn ask(&mut self, now: Instant) {
-        self.pace.ask(now);
+    pub(super) fn schedule(&mut self, now: Instant) {
+        self.throttle.schedule(now);
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.pace.due()
+        self.throttle.due()
     }
 
     pub(super) fn next(&mut self, now: Instant) -> Option<LinkMessage> {
-        if self.messages.is_empty() && self.pace.take(now) {
-            self.look();
+        if self.messages.is_empty() && self.throttle.take(now) {
+            self.queue_changes();
         }
         self.messages.pop_front().map(LinkMessage::from)
     }
 
     /// Finds out what differs from what the peer knows.
-    fn look(&mut self) {
-        let catalog = self.hub.catalog();
+    fn queue_changes(&mut self) {
+        let catalog = self.state.catalog();
         let cluster = &self.peer.cluster;
         let is_paused = catalog.link_by_id(cluster.id).is_none_or(|link| link.paused);
         let is_exported = |service| {
             !is_paused && catalog.export_of(service).is_some_and(|export| export.to.includes(&cluster.name))
         };
-        let soft = self.hub.soft();
+        let soft = self.state.soft();
         let Some((revision, own)) = soft.descriptions.own() else { return };
-        let now: Texts = own
+        let current: DescriptionMap = own
             .iter()
             .filter(|(name, _)| is_exported(name))
             .map(|(name, text)| (name.clone(), text.clone()))
             .collect();
         drop(soft);
-        let is_first = self.told.is_none();
-        let told = self.told.take().unwrap_or_default();
-        let new = now.iter().filter(|(name, text)| told.get(*name) != Some(*text));
+        let is_first = self.sent.is_none();
+        let sent = self.sent.take().unwrap_or_default();
+        let new = current.iter().filter(|(name, text)| sent.get(*name) != Some(*text));
         let new = new.map(|(service, text)| Description { service: service.clone(), text: text.to_string() });
-        let gone = told.keys().filter(|name| !now.contains_key(*name));
+        let gone = sent.keys().filter(|name| !current.contains_key(*name));
         let gone = gone.map(|service| Description { service: service.clone(), text: String::new() });
         let all: Vec<Description> = new.chain(gone).collect();
         for services in all.chunks(MAX_DESCRIPTIONS) {
@@ -73,6 +79,6 @@ impl<'h> DescriptionNews<'h> {
         if let Some(first) = self.messages.front_mut() {
             first.anew = is_first;
         }
-        self.told = Some(now);
+        self.sent = Some(current);
     }
 }

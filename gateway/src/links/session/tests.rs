@@ -1,8 +1,8 @@
 use super::*;
 use crate::links::introduction::tests::facts;
 
-fn peer() -> PeerGateway {
-    PeerGateway { cluster: facts("phx", 2), established: Revision(5), node: NodeId(7), dialled: true }
+fn peer() -> LinkedGateway {
+    LinkedGateway { cluster: facts("phx", 2), established: Revision(5), node: NodeId(7), dialled: true }
 }
 
 fn hello() -> LinkHello {

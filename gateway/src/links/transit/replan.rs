@@ -1,30 +1,30 @@
 //! When to think paths over. Pure.
 
-use causeway_federation::transit::News;
+use causeway_federation::transit::RoutesChange;
 use std::time::{Duration, Instant};
 
 /// The least time after the last plan before ways that are gone are left out of one: that stops packets, and is not put off.
-const LESS_EVERY: Duration = Duration::from_millis(20);
+const WITHDRAW_INTERVAL: Duration = Duration::from_millis(20);
 /// The least time before ways that are new come into one: nobody has used them yet, and whoever announces them may announce as many as
 /// they like.
-const MORE_EVERY: Duration = Duration::from_millis(500);
+const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Says when a plan is due.
 #[derive(Debug, Default)]
-pub(super) struct Replan {
-    done: Option<Instant>,
+pub(super) struct ReplanTimer {
+    last_run: Option<Instant>,
     due: Option<Instant>,
 }
 
-impl Replan {
+impl ReplanTimer {
     /// Something changed.
-    pub(super) fn ask(&mut self, now: Instant, news: News) {
-        let every = match news {
-            News::Nothing => return,
-            News::More => MORE_EVERY,
-            News::Less => LESS_EVERY,
+    pub(super) fn schedule(&mut self, now: Instant, change: RoutesChange) {
+        let interval = match change {
+            RoutesChange::Unchanged => return,
+            RoutesChange::Added => ANNOUNCE_INTERVAL,
+            RoutesChange::Withdrawn => WITHDRAW_INTERVAL,
         };
-        let due = self.done.map_or(now, |done| now.max(done + every));
+        let due = self.last_run.map_or(now, |last_run| now.max(last_run + interval));
         self.due = Some(self.due.map_or(due, |known| known.min(due)));
     }
 
@@ -32,7 +32,7 @@ impl Replan {
     pub(super) fn take(&mut self, now: Instant) -> bool {
         let due = self.due.is_some_and(|due| due <= now);
         if due {
-            (self.due, self.done) = (None, Some(now));
+            (self.due, self.last_run) = (None, Some(now));
         }
         due
     }
@@ -51,24 +51,24 @@ mod tests {
     fn what_is_new_waits_for_what_else_is_new_and_what_is_gone_does_not() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut replan = Replan::default();
-        replan.ask(at(0), News::Nothing);
+        let mut replan = ReplanTimer::default();
+        replan.schedule(at(0), RoutesChange::Unchanged);
         assert!(!replan.take(at(0)));
-        replan.ask(at(0), News::More);
+        replan.schedule(at(0), RoutesChange::Added);
         assert!(replan.take(at(0)), "the first is made at once");
         let mut plans = 0;
         for ms in 1..=10_000 {
-            replan.ask(at(ms), News::More);
+            replan.schedule(at(ms), RoutesChange::Added);
             plans += usize::from(replan.take(at(ms)));
         }
         assert_eq!(plans, 20);
-        replan.ask(at(10_100), News::More);
+        replan.schedule(at(10_100), RoutesChange::Added);
         assert_eq!(replan.due(), Some(at(10_500)));
-        replan.ask(at(10_100), News::Less);
+        replan.schedule(at(10_100), RoutesChange::Withdrawn);
         assert!(replan.take(at(10_100)));
-        replan.ask(at(10_101), News::Less);
+        replan.schedule(at(10_101), RoutesChange::Withdrawn);
         assert_eq!(replan.due(), Some(at(10_120)));
-        replan.ask(at(10_102), News::More);
+        replan.schedule(at(10_102), RoutesChange::Added);
         assert_eq!(replan.due(), Some(at(10_120)), "it does not put off what is due");
     }
 }

@@ -2,7 +2,7 @@ use super::*;
 use crate::config::{GatewayOptions, load};
 use causeway_identity::ClusterCa;
 use causeway_model::{ClusterFacts, ClusterId, Locality};
-use causeway_wire::token::TokenCore;
+use causeway_wire::join_token::TokenCore;
 use causeway_wire::view::BundleView;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -33,7 +33,7 @@ fn token(role: GatewayRole) -> JoinToken {
         gateways: Vec::new(),
         expires_at: causeway_runtime::clock::unix_now() + 600,
     };
-    JoinToken { core, join: JoinFor::Gateway(role) }
+    JoinToken { core, join: JoinScope::Gateway(role) }
 }
 
 fn facts(node: NodeId) -> GatewayFacts {
@@ -74,7 +74,7 @@ async fn the_key_is_kept_before_it_asks_and_used_by_every_start_until_one_has_jo
     let config = config(&data);
     let mut keys = Vec::new();
     for _start in 0..2 {
-        let files = Files::open(&data).unwrap();
+        let files = GatewayDataDir::open(&data).unwrap();
         let token = token(GatewayRole::Forwarder);
         let error = join(&config, &token, facts, &files).await.err().unwrap().to_string();
         assert!(error.contains("no gateway of the token answers"), "{error}");
@@ -83,10 +83,10 @@ async fn the_key_is_kept_before_it_asks_and_used_by_every_start_until_one_has_jo
     }
     assert_eq!(keys[0], keys[1]);
 
-    let files = Files::open(&data).unwrap();
+    let files = GatewayDataDir::open(&data).unwrap();
     let key = files.join_key().unwrap();
     let answer = joined(&key);
-    let node = keep(&config, answer, key, &files).unwrap();
+    let node = persist(&config, answer, key, &files).unwrap();
     assert!(!kept.exists(), "the identity has it now");
     let identity = files.load_identity(&node.file.spiffe_id()).unwrap();
     assert_eq!(identity.chain(), node.svid.chain());
@@ -97,7 +97,7 @@ async fn the_key_is_kept_before_it_asks_and_used_by_every_start_until_one_has_jo
 async fn a_token_that_cannot_do_leaves_no_key() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path());
-    let files = Files::open(dir.path()).unwrap();
+    let files = GatewayDataDir::open(dir.path()).unwrap();
     assert!(join(&config, &token(GatewayRole::Gateway), facts, &files).await.is_err());
     assert!(!dir.path().join("join-key.der").exists());
 }
@@ -105,10 +105,10 @@ async fn a_token_that_cannot_do_leaves_no_key() {
 #[test]
 fn a_damaged_key_is_told_with_its_path() {
     let dir = tempfile::tempdir().unwrap();
-    let files = Files::open(dir.path()).unwrap();
+    let files = GatewayDataDir::open(dir.path()).unwrap();
     std::fs::write(dir.path().join("join-key.der"), b"no key").unwrap();
     let error = files.join_key().unwrap_err().to_string();
     assert!(error.contains("join-key.der") && error.contains("delete it"), "{error}");
-    files.forget_join_key();
+    files.remove_join_key();
     files.join_key().unwrap();
 }

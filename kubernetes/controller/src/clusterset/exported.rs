@@ -88,27 +88,27 @@ impl ExportedService {
     }
 
     /// With what its `ServiceExport` says, and with these endpoints.
-    pub(crate) fn exported(
+    pub(crate) fn with_export(
         &self,
-        export: &Export,
+        export: &ExportMetadata,
         endpoints: impl Iterator<Item = ExportedEndpoint>,
     ) -> Self {
         let mut endpoints: Vec<ExportedEndpoint> = endpoints.take(MAX_ENDPOINTS).collect();
         endpoints.sort_unstable();
-        let Export { since, labels, annotations } = export.clone();
+        let ExportMetadata { since, labels, annotations } = export.clone();
         Self { since, labels, annotations, endpoints, ..self.clone() }
     }
 }
 
 /// What a `ServiceExport` says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Export {
+pub(crate) struct ExportMetadata {
     since: i64,
     labels: BTreeMap<String, String>,
     annotations: BTreeMap<String, String>,
 }
 
-impl Export {
+impl ExportMetadata {
     /// With the `data` of the object.
     pub(crate) fn of(metadata: &ObjectMeta, data: &Value) -> Self {
         let texts = |field: &str| {
@@ -155,7 +155,7 @@ mod tests {
         let service: Service = serde_json::from_value(json!({ "metadata": {}, "spec": spec })).unwrap();
         let metadata =
             serde_json::from_value(json!({ "creationTimestamp": "1970-01-02T00:00:00Z" })).unwrap();
-        let export = Export::of(&metadata, &json!({ "spec": { "exportedLabels": { "team": "a" } } }));
+        let export = ExportMetadata::of(&metadata, &json!({ "spec": { "exportedLabels": { "team": "a" } } }));
         let slice: EndpointSlice = serde_json::from_value(json!({
             "metadata": { "labels": { "service.kubernetes.io/headless": "" } }, "addressType": "IPv4",
             "endpoints": [
@@ -164,7 +164,7 @@ mod tests {
             ],
         }))
         .unwrap();
-        let told = ExportedService::of(&service).exported(&export, endpoints(&slice).into_iter());
+        let told = ExportedService::of(&service).with_export(&export, endpoints(&slice).into_iter());
         assert_eq!((told.since, told.headless, told.endpoints.len()), (86_400, true, 1));
         let text = serde_json::to_value(&told).unwrap();
         assert_eq!(

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A service of the cluster set.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct MergedService {
+pub(crate) struct ClusterSetService {
     /// As the first cluster has it, with the ports of all.
     pub(crate) service: ExportedService,
     /// The clusters whose endpoints belong to it.
@@ -17,7 +17,7 @@ pub(crate) struct MergedService {
 }
 
 /// Merges what `clusters` say; nothing if none says anything.
-pub(crate) fn merge(clusters: BTreeMap<String, ExportedService>) -> Option<MergedService> {
+pub(crate) fn merge(clusters: BTreeMap<String, ExportedService>) -> Option<ClusterSetService> {
     let (first, _) = clusters.iter().min_by_key(|(cluster, service)| (service.since, (*cluster).clone()))?;
     let first = clusters.get(first)?.clone();
     let mut service = first.clone();
@@ -58,7 +58,7 @@ pub(crate) fn merge(clusters: BTreeMap<String, ExportedService>) -> Option<Merge
     ];
     let conflicts = conflicts.into_iter().filter(|(_, differs)| *differs).map(|(reason, _)| reason).collect();
     let is_alike = |(_, other): &(String, ExportedService)| other.headless == first.headless;
-    Some(MergedService { service, conflicts, clusters: clusters.into_iter().filter(is_alike).collect() })
+    Some(ClusterSetService { service, conflicts, clusters: clusters.into_iter().filter(is_alike).collect() })
 }
 
 #[cfg(test)]
@@ -74,7 +74,7 @@ mod tests {
         ExportedService { since, ports, ..ExportedService::default() }
     }
 
-    fn merged(iad: ExportedService, phx: ExportedService) -> MergedService {
+    fn merged(iad: ExportedService, phx: ExportedService) -> ClusterSetService {
         merge([("iad".to_owned(), iad), ("phx".to_owned(), phx)].into()).unwrap()
     }
 

@@ -1,11 +1,11 @@
 //! What an import looks like in Kubernetes.
 
 use crate::clusterset::{
-    ExportedPort, ExportedService, MergedService, SERVICE_NAME as CLUSTERSET_NAME, SOURCE_CLUSTER,
+    ClusterSetService, ExportedPort, ExportedService, SERVICE_NAME as CLUSTERSET_NAME, SOURCE_CLUSTER,
 };
-use crate::place::MANAGER;
+use crate::install_scope::FIELD_MANAGER;
 use crate::pods::SERVICE_NAME;
-use causeway_gateway::admin::api::{AssignedListener, Offer};
+use causeway_gateway::admin::api::{ListenerAssignment, OfferInfo};
 use k8s_openapi::api::core::v1::{ObjectReference, Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -17,11 +17,11 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 /// The label of everything that is made for an import.
-pub(super) const IMPORTED: &str = "causeway.mesh/imported";
+pub(super) const IMPORTED_LABEL: &str = "causeway.mesh/imported";
 /// The annotation of an EndpointSlice with the service that it leads to.
-const SERVICE: &str = "causeway.mesh/service";
+const SERVICE_ANNOTATION: &str = "causeway.mesh/service";
 /// The annotation of a `ServiceImport` with the name that its Service is to have.
-pub(super) const NAME: &str = "causeway.mesh/service-name";
+pub(super) const NAME_ANNOTATION: &str = "causeway.mesh/service-name";
 /// What follows the name of the service otherwise.
 const SUFFIX: &str = "-clusterset";
 /// The ports that proxies have for imports.
@@ -31,29 +31,33 @@ const MAX_PORT_NAME: usize = 50;
 
 /// A service of the cluster set.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Import {
+pub(super) struct ClusterSetImport {
     /// `SERVICE.NAMESPACE`
     pub(super) service: String,
     pub(super) name: String,
     pub(super) namespace: String,
-    merged: MergedService,
+    merged: ClusterSetService,
 }
 
 /// Which port proxies have for each port of each service.
 #[derive(Debug, Default)]
-pub(super) struct Ports(BTreeMap<(String, u16), u16>);
+pub(super) struct ProxyPorts(BTreeMap<(String, u16), u16>);
 
-impl Ports {
+impl ProxyPorts {
     /// With those that are in use.
-    pub(super) fn known(listeners: impl Iterator<Item = AssignedListener>) -> Self {
-        Self(listeners.map(|known| ((known.service, known.port), known.listen)).collect())
+    pub(super) fn from_listeners(listeners: impl Iterator<Item = ListenerAssignment>) -> Self {
+        Self(
+            listeners
+                .map(|from_listeners| ((from_listeners.service, from_listeners.port), from_listeners.listen))
+                .collect(),
+        )
     }
 
     /// That for a port of a service; nothing if all are taken.
-    fn of(&mut self, service: &str, port: u16) -> Option<u16> {
+    fn allocate(&mut self, service: &str, port: u16) -> Option<u16> {
         let key = (service.to_owned(), port);
-        if let Some(known) = self.0.get(&key) {
-            return Some(*known);
+        if let Some(from_listeners) = self.0.get(&key) {
+            return Some(*from_listeners);
         }
         let taken: std::collections::BTreeSet<u16> = self.0.values().copied().collect();
         let free = PORTS.into_iter().find(|port| !taken.contains(port))?;
@@ -63,19 +67,19 @@ impl Ports {
 }
 
 /// The ports that proxies are to have because of an EndpointSlice; nothing if that is not one of an import.
-pub(crate) fn listeners(slice: &EndpointSlice) -> Option<Vec<AssignedListener>> {
-    let service = slice.annotations().get(SERVICE)?;
+pub(crate) fn listeners(slice: &EndpointSlice) -> Option<Vec<ListenerAssignment>> {
+    let service = slice.annotations().get(SERVICE_ANNOTATION)?;
     let listener = |port: &EndpointPort| {
         // http-80
         let number = port.name.as_deref()?.rsplit('-').next()?.parse().ok()?;
         let listen = u16::try_from(port.port?).ok()?;
-        Some(AssignedListener { listen, service: service.clone(), port: number })
+        Some(ListenerAssignment { listen, service: service.clone(), port: number })
     };
     Some(slice.ports.iter().flatten().filter_map(listener).collect())
 }
 
 /// What is known of a service that a cluster offers without describing it.
-pub(super) fn undescribed(offer: &Offer) -> ExportedService {
+pub(super) fn from_offer(offer: &OfferInfo) -> ExportedService {
     let port = |port: &String| {
         let (number, protocol) = port.split_once('/').unwrap_or((port, "tcp"));
         let transport = if protocol == "udp" { "UDP" } else { "TCP" };
@@ -106,9 +110,9 @@ fn is_tcp(port: &&ExportedPort) -> bool {
     port.protocol == "TCP"
 }
 
-impl Import {
+impl ClusterSetImport {
     /// `None` if `service` has no namespace.
-    pub(super) fn new(service: String, merged: MergedService) -> Option<Self> {
+    pub(super) fn new(service: String, merged: ClusterSetService) -> Option<Self> {
         let (name, namespace) = service.split_once('.')?;
         Some(Self { name: name.to_owned(), namespace: namespace.to_owned(), merged, service })
     }
@@ -128,7 +132,7 @@ impl Import {
     }
 
     /// What tells whether its objects are as they should be.
-    pub(super) fn state(&self) -> Value {
+    pub(super) fn fingerprint(&self) -> Value {
         let clusters: Vec<_> = self.merged.clusters.iter().collect();
         json!([self.merged.service, clusters])
     }
@@ -144,7 +148,7 @@ impl Import {
     }
 
     fn metadata(&self, name: &str, owner: &OwnerReference) -> ObjectMeta {
-        let labels = [(IMPORTED.to_owned(), "true".to_owned())];
+        let labels = [(IMPORTED_LABEL.to_owned(), "true".to_owned())];
         let namespace = Some(self.namespace.clone());
         ObjectMeta {
             name: Some(name.to_owned()),
@@ -179,22 +183,22 @@ impl Import {
         name: &str,
         owner: &OwnerReference,
         proxies: &[IpAddr],
-        ports: &mut Ports,
+        ports: &mut ProxyPorts,
     ) -> Vec<EndpointSlice> {
-        let mut slice = |(cluster, exported): (&String, &ExportedService), family: Family| {
-            let suffix = if family == Family::V6 { ".ipv6" } else { "" };
+        let mut slice = |(cluster, exported): (&String, &ExportedService), family: SliceFamily| {
+            let suffix = if family == SliceFamily::V6 { ".ipv6" } else { "" };
             let mut metadata = self.metadata(&format!("{name}-{cluster}{suffix}"), owner);
             let labels = metadata.labels.get_or_insert_default();
-            labels.insert("endpointslice.kubernetes.io/managed-by".to_owned(), MANAGER.to_owned());
+            labels.insert("endpointslice.kubernetes.io/managed-by".to_owned(), FIELD_MANAGER.to_owned());
             labels.insert(CLUSTERSET_NAME.to_owned(), self.name.clone());
             labels.insert(SOURCE_CLUSTER.to_owned(), cluster.clone());
             if exported.headless {
                 return pods(metadata, exported, family);
             }
             labels.insert(SERVICE_NAME.to_owned(), name.to_owned());
-            metadata.annotations = Some([(SERVICE.to_owned(), self.service.clone())].into());
+            metadata.annotations = Some([(SERVICE_ANNOTATION.to_owned(), self.service.clone())].into());
             let port = |port: &ExportedPort| {
-                let listen = ports.of(&self.service, port.port)?;
+                let listen = ports.allocate(&self.service, port.port)?;
                 Some(endpoint_port(port_name(port), "TCP", listen))
             };
             // where clusters differ, some ports of this one may not count
@@ -204,14 +208,14 @@ impl Import {
                 metadata,
                 address_type: family.name().to_owned(),
                 ports: Some(own.filter_map(port).collect()),
-                endpoints: family.of(proxies).map(|proxy| ready(&[proxy], None)).collect(),
+                endpoints: family.select(proxies).map(|proxy| ready_endpoint(&[proxy], None)).collect(),
             }
         };
         let mut slices = Vec::new();
         for (cluster, exported) in &self.merged.clusters {
             let pods: Vec<IpAddr> =
                 exported.endpoints.iter().flat_map(|endpoint| endpoint.addresses.iter().copied()).collect();
-            let families = Family::all_of(if exported.headless { &pods } else { proxies });
+            let families = SliceFamily::present_in(if exported.headless { &pods } else { proxies });
             slices.extend(families.into_iter().map(|family| slice((cluster, exported), family)));
         }
         slices
@@ -232,7 +236,7 @@ impl Import {
         let service = &self.merged.service;
         let mut object = self.object();
         let mut labels = json!(service.labels);
-        labels[IMPORTED] = "true".into();
+        labels[IMPORTED_LABEL] = "true".into();
         object["metadata"]["labels"] = labels;
         object["metadata"]["annotations"] = json!(service.annotations);
         object["metadata"]["ownerReferences"] = json!([owner]);
@@ -272,7 +276,7 @@ fn endpoint_port(name: String, protocol: &str, port: u16) -> EndpointPort {
     }
 }
 
-fn ready(addresses: &[IpAddr], hostname: Option<String>) -> Endpoint {
+fn ready_endpoint(addresses: &[IpAddr], hostname: Option<String>) -> Endpoint {
     Endpoint {
         addresses: addresses.iter().map(ToString::to_string).collect(),
         hostname,
@@ -283,21 +287,21 @@ fn ready(addresses: &[IpAddr], hostname: Option<String>) -> Endpoint {
 
 /// A family of addresses, as an EndpointSlice has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Family {
+enum SliceFamily {
     V4,
     V6,
 }
 
-impl Family {
+impl SliceFamily {
     /// Those that `ips` have; IPv4 if there is none, because the ports of an EndpointSlice count
     /// without endpoints, too.
-    fn all_of(ips: &[IpAddr]) -> Vec<Self> {
-        let found = [Self::V4, Self::V6].into_iter().filter(|family| family.of(ips).next().is_some());
+    fn present_in(ips: &[IpAddr]) -> Vec<Self> {
+        let found = [Self::V4, Self::V6].into_iter().filter(|family| family.select(ips).next().is_some());
         let found: Vec<Self> = found.collect();
         if found.is_empty() { vec![Self::V4] } else { found }
     }
 
-    fn of(self, ips: &[IpAddr]) -> impl Iterator<Item = IpAddr> {
+    fn select(self, ips: &[IpAddr]) -> impl Iterator<Item = IpAddr> {
         ips.iter().copied().filter(move |ip| ip.is_ipv6() == (self == Self::V6))
     }
 
@@ -310,10 +314,10 @@ impl Family {
 }
 
 /// The pods of a headless Service, as its cluster told them.
-fn pods(metadata: ObjectMeta, exported: &ExportedService, family: Family) -> EndpointSlice {
+fn pods(metadata: ObjectMeta, exported: &ExportedService, family: SliceFamily) -> EndpointSlice {
     let endpoint = |endpoint: &crate::clusterset::ExportedEndpoint| {
-        let of_family: Vec<IpAddr> = family.of(&endpoint.addresses).collect();
-        (!of_family.is_empty()).then(|| ready(&of_family, endpoint.hostname.clone()))
+        let of_family: Vec<IpAddr> = family.select(&endpoint.addresses).collect();
+        (!of_family.is_empty()).then(|| ready_endpoint(&of_family, endpoint.hostname.clone()))
     };
     let port = |port: &ExportedPort| endpoint_port(port.name.clone(), &port.protocol, port.port);
     EndpointSlice {
@@ -329,29 +333,32 @@ mod tests {
     use super::*;
     use crate::clusterset::merge;
 
-    fn import() -> Import {
+    fn import() -> ClusterSetImport {
         let offer = json!({
             "cluster": "phx", "region": "west", "zones": [], "origin": "imported", "ports": ["80/http", "5432", "53/udp"], "exported_to": [], "identities": [], "endpoints": [],
             "healthy": 1, "total": 1, "stale_for": null,
         });
-        let offer: Offer = serde_json::from_value(offer).unwrap();
-        let merged = merge([(offer.cluster.clone(), undescribed(&offer))].into()).unwrap();
-        Import::new("orders.shop".to_owned(), merged).unwrap()
+        let offer: OfferInfo = serde_json::from_value(offer).unwrap();
+        let merged = merge([(offer.cluster.clone(), from_offer(&offer))].into()).unwrap();
+        ClusterSetImport::new("orders.shop".to_owned(), merged).unwrap()
     }
 
     #[test]
     fn an_endpoint_slice_says_where_proxies_listen() {
-        let (import, mut ports) = (import(), Ports::default());
+        let (import, mut ports) = (import(), ProxyPorts::default());
         let proxies = ["10.0.0.7".parse().unwrap()];
         let slices =
             import.endpoint_slices("orders-clusterset", &OwnerReference::default(), &proxies, &mut ports);
         assert_eq!(slices[0].name_any(), "orders-clusterset-phx");
         let told = listeners(&slices[0]).unwrap();
-        let listener = |listen, port| AssignedListener { listen, service: "orders.shop".to_owned(), port };
+        let listener = |listen, port| ListenerAssignment { listen, service: "orders.shop".to_owned(), port };
         assert_eq!(told, [listener(20_000, 80), listener(20_001, 5432)]);
         // whoever leads next goes on with these ports
-        let mut next = Ports::known(told.into_iter());
-        assert_eq!((next.of("orders.shop", 5432), next.of("web.shop", 80)), (Some(20_001), Some(20_002)));
+        let mut next = ProxyPorts::from_listeners(told.into_iter());
+        assert_eq!(
+            (next.allocate("orders.shop", 5432), next.allocate("web.shop", 80)),
+            (Some(20_001), Some(20_002))
+        );
         assert_eq!(listeners(&EndpointSlice::default()), None);
     }
 
@@ -366,9 +373,9 @@ mod tests {
         };
         let proxies =
             |proxies: &[&str]| -> Vec<IpAddr> { proxies.iter().map(|ip| ip.parse().unwrap()).collect() };
-        let of = |import: &Import, given: &[&str]| {
+        let of = |import: &ClusterSetImport, given: &[&str]| {
             let owner = OwnerReference::default();
-            addresses(&import.endpoint_slices("x", &owner, &proxies(given), &mut Ports::default()))
+            addresses(&import.endpoint_slices("x", &owner, &proxies(given), &mut ProxyPorts::default()))
         };
         let both = ["x-phx IPv4 10.0.0.7", "x-phx.ipv6 IPv6 fd00::7,fd00::8"];
         assert_eq!(of(&import(), &["10.0.0.7", "fd00::7", "fd00::8"]), both);
@@ -380,7 +387,7 @@ mod tests {
         let endpoints = vec![endpoint("10.0.0.9"), endpoint("fd00::9")];
         let exported = ExportedService { headless: true, endpoints, ..ExportedService::default() };
         let merged = merge([("phx".to_owned(), exported)].into()).unwrap();
-        let headless = Import::new("db.shop".to_owned(), merged).unwrap();
+        let headless = ClusterSetImport::new("db.shop".to_owned(), merged).unwrap();
         assert_eq!(of(&headless, &["10.0.0.7"]), ["x-phx IPv4 10.0.0.9", "x-phx.ipv6 IPv6 fd00::9"]);
     }
 
@@ -401,10 +408,14 @@ mod tests {
         };
         let exported =
             ExportedService { headless: true, endpoints: vec![endpoint], ..ExportedService::default() };
-        let import =
-            Import::new("db.shop".to_owned(), merge([("phx".to_owned(), exported)].into()).unwrap()).unwrap();
+        let import = ClusterSetImport::new(
+            "db.shop".to_owned(),
+            merge([("phx".to_owned(), exported)].into()).unwrap(),
+        )
+        .unwrap();
         assert!(!import.has_service());
-        let slices = import.endpoint_slices("db", &OwnerReference::default(), &[], &mut Ports::default());
+        let slices =
+            import.endpoint_slices("db", &OwnerReference::default(), &[], &mut ProxyPorts::default());
         assert_eq!(slices[0].endpoints[0].hostname.as_deref(), Some("db-0"));
         assert_eq!(listeners(&slices[0]), None);
         let object = import.service_import((&[], &[]), &OwnerReference::default());

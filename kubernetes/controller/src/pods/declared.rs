@@ -1,7 +1,7 @@
 //! The Services of the Kubernetes cluster as the registry is to have them.
 
-use super::{ObjectKey, PodServices, Readiness};
-use crate::clusterset::{Export, ExportedServices};
+use super::{EndpointReadiness, ObjectKey, PodServices};
+use crate::clusterset::{ExportMetadata, ExportedServices};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A Service, and whether it can be called through the mesh.
@@ -12,7 +12,7 @@ pub(crate) struct DeclaredService {
     /// The numbers of the ports that have names.
     pub(crate) port_names: BTreeMap<String, u16>,
     /// Why nobody can call it there; nothing if somebody can.
-    pub(crate) obstacle: Option<&'static str>,
+    pub(crate) unavailable_reason: Option<&'static str>,
     /// Whether it can never be exported.
     pub(crate) is_external: bool,
 }
@@ -42,7 +42,7 @@ impl PodServices {
             // those of a headless Service are known by its pods only
             let own = (!service.is_headless).then_some(port.number);
             let all = own.into_iter().chain(targets.into_iter().filter(|_| service.is_headless));
-            all.map(|target| service.written(port, target)).collect::<Vec<_>>()
+            all.map(|target| service.mesh_port(port, target)).collect::<Vec<_>>()
         });
         let named = service.ports.iter().filter(|port| !port.name.is_empty()).map(|port| {
             let target = self.slices_of(key).find_map(|slice| slice.target(port));
@@ -51,7 +51,7 @@ impl PodServices {
         Some(DeclaredService {
             port_names: named.collect(),
             ports: ports.collect(),
-            obstacle: self.obstacle(key),
+            unavailable_reason: self.unavailable_reason(key),
             is_external: service.is_external,
         })
     }
@@ -61,12 +61,12 @@ impl PodServices {
         if !std::mem::take(&mut self.exports_changed) {
             return None;
         }
-        let exported = |(key, export): (&ObjectKey, &BTreeMap<&'static str, Export>)| {
+        let exported = |(key, export): (&ObjectKey, &BTreeMap<&'static str, ExportMetadata>)| {
             let service = self.services.get(key).filter(|service| !service.is_external)?;
             // that of the standard says more
             let export = export.values().next_back()?;
             let endpoints = self.slices_of(key).flat_map(|slice| slice.endpoints.iter().cloned());
-            Some((key.service_name(), service.exported.exported(export, endpoints)))
+            Some((key.service_name(), service.exported.with_export(export, endpoints)))
         };
         let exports: ExportedServices = self.exported.iter().filter_map(exported).collect();
         (self.exports != exports).then(|| {
@@ -75,9 +75,9 @@ impl PodServices {
         })
     }
 
-    fn obstacle(&self, key: &ObjectKey) -> Option<&'static str> {
-        let is_ready = self.slices_of(key).flat_map(super::objects::Slice::readiness).min();
-        if is_ready != Some(Readiness::Ready) {
+    fn unavailable_reason(&self, key: &ObjectKey) -> Option<&'static str> {
+        let is_ready = self.slices_of(key).flat_map(super::objects::SliceInfo::readiness).min();
+        if is_ready != Some(EndpointReadiness::Ready) {
             return Some("no pod of this Service is ready yet");
         }
         if self.meshed.contains(key) {

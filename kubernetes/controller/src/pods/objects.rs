@@ -10,27 +10,27 @@ use std::net::IpAddr;
 
 /// A Service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ServiceInfo {
+pub(super) struct KubeService {
     /// Its own address, unless it is headless.
     pub(super) ip: Option<IpAddr>,
     pub(super) is_headless: bool,
     /// It stands for a name elsewhere.
     pub(super) is_external: bool,
-    pub(super) ports: Vec<Port>,
+    pub(super) ports: Vec<KubeServicePort>,
     /// What other clusters have to know if it is exported.
     pub(super) exported: ExportedService,
 }
 
 /// A port of a Service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Port {
+pub(super) struct KubeServicePort {
     pub(super) name: String,
     pub(super) number: u16,
     /// As the mesh writes it behind the number: `/http`.
     protocol: &'static str,
 }
 
-impl ServiceInfo {
+impl KubeService {
     /// `None` if it cannot be in the mesh.
     pub(super) fn of(service: &Service) -> Option<Self> {
         let (key, spec) = (ObjectKey::of(&service.metadata), service.spec.clone().unwrap_or_default());
@@ -40,7 +40,7 @@ impl ServiceInfo {
             let text = |text: &Option<String>| text.clone().unwrap_or_default();
             let (name, transport) = (text(&port.name), text(&port.protocol));
             let protocol = port_protocol(&transport, &text(&port.app_protocol), &name)?;
-            Some(Port { number: u16::try_from(port.port).ok()?, protocol, name })
+            Some(KubeServicePort { number: u16::try_from(port.port).ok()?, protocol, name })
         };
         Some(Self {
             ip: spec.cluster_ip.as_deref().and_then(|ip| ip.parse().ok()),
@@ -56,7 +56,7 @@ impl ServiceInfo {
     }
 
     /// As the mesh writes `port`, whose `target` the pods listen on. Names of a headless Service lead to its pods, so clients call that.
-    pub(super) fn written(&self, port: &Port, target: u16) -> String {
+    pub(super) fn mesh_port(&self, port: &KubeServicePort, target: u16) -> String {
         let number = if self.is_headless { target } else { port.number };
         format!("{number}{}", port.protocol)
     }
@@ -64,18 +64,18 @@ impl ServiceInfo {
 
 /// What an EndpointSlice says of the endpoints of a Service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Slice {
+pub(super) struct SliceInfo {
     pub(super) service: ObjectKey,
     /// The names of ports, and where the endpoints listen.
     ports: Vec<(String, u16)>,
-    pub(super) pods: Vec<(PodUid, Readiness)>,
+    pub(super) pods: Vec<(PodUid, EndpointReadiness)>,
     /// Endpoints that are no pods of this cluster: somebody wrote down their addresses.
-    pub(super) others: Vec<Readiness>,
+    pub(super) others: Vec<EndpointReadiness>,
     /// Those that clients of a headless Service have to know.
     pub(super) endpoints: Vec<ExportedEndpoint>,
 }
 
-impl Slice {
+impl SliceInfo {
     /// `None` if it belongs to no Service.
     pub(super) fn of(slice: &EndpointSlice) -> Option<Self> {
         let service = slice.metadata.labels.as_ref()?.get(SERVICE_NAME)?;
@@ -88,8 +88,8 @@ impl Slice {
             let target = endpoint.target_ref.as_ref();
             let pod = target.filter(|target| target.kind.as_deref() == Some("Pod"));
             match pod.and_then(|pod| pod.uid.as_deref()) {
-                Some(uid) => pods.push((PodUid::from(uid), Readiness::of(endpoint))),
-                None => others.push(Readiness::of(endpoint)),
+                Some(uid) => pods.push((PodUid::from(uid), EndpointReadiness::of(endpoint))),
+                None => others.push(EndpointReadiness::of(endpoint)),
             }
         }
         let namespace = ObjectKey::of(&slice.metadata).namespace;
@@ -103,24 +103,24 @@ impl Slice {
     }
 
     /// Where the endpoints listen for `port`.
-    pub(super) fn target(&self, port: &Port) -> Option<u16> {
+    pub(super) fn target(&self, port: &KubeServicePort) -> Option<u16> {
         self.ports.iter().find(|(name, _)| *name == port.name).map(|(_, target)| *target)
     }
 
-    pub(super) fn readiness(&self) -> impl Iterator<Item = Readiness> {
+    pub(super) fn readiness(&self) -> impl Iterator<Item = EndpointReadiness> {
         self.pods.iter().map(|(_, readiness)| *readiness).chain(self.others.iter().copied())
     }
 }
 
 /// Whether an endpoint takes requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Readiness {
+pub(super) enum EndpointReadiness {
     Ready,
     NotReady,
     Terminating,
 }
 
-impl Readiness {
+impl EndpointReadiness {
     fn of(endpoint: &Endpoint) -> Self {
         let conditions = endpoint.conditions.clone().unwrap_or_default();
         match (conditions.terminating, conditions.ready) {

@@ -1,39 +1,39 @@
 //! What proxies serve: exported Services that are not in the mesh, by their own addresses.
 
-use super::{ObjectKey, PodServices, PodUid, Readiness};
-use causeway_gateway::admin::api::{AssignedPort, AssignedService};
-use causeway_wire::ctl::MAX_SERVED;
+use super::{EndpointReadiness, ObjectKey, PodServices, PodUid};
+use causeway_gateway::admin::api::{PortAssignment, ServiceAssignment};
+use causeway_wire::control::MAX_SERVED;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
 /// How many proxies serve a Service where each can only take a part of them.
-const COPIES: usize = 2;
+const PROXIES_PER_SERVICE: usize = 2;
 
 /// The Services that each proxy serves.
-pub(super) type Shares = BTreeMap<PodUid, Vec<ObjectKey>>;
+pub(super) type ProxyShares = BTreeMap<PodUid, Vec<ObjectKey>>;
 
 impl PodServices {
     /// Shares out the exported Services that have no sidecars.
-    pub(super) fn shares(&self) -> Shares {
+    pub(super) fn shares(&self) -> ProxyShares {
         let is_served = |key: &&ObjectKey| !self.meshed.contains(*key) || self.handed_over.contains(*key);
         let served = |key: &&ObjectKey| self.served_by_proxy(key).is_some();
         let services: Vec<ObjectKey> =
             self.exported.keys().filter(is_served).filter(served).cloned().collect();
-        share_out(&services, self.proxies.iter().cloned())
+        distribute(&services, self.proxies.iter().cloned())
     }
 
     /// What a proxy says of the Service `key`; nothing if it cannot serve it.
-    pub(super) fn served_by_proxy(&self, key: &ObjectKey) -> Option<AssignedService> {
+    pub(super) fn served_by_proxy(&self, key: &ObjectKey) -> Option<ServiceAssignment> {
         let service = self.services.get(key)?;
         let host = Some(service.ip?);
-        let readiness = self.slices_of(key).flat_map(super::objects::Slice::readiness).min()?;
-        let readiness = if self.meshed.contains(key) { Readiness::Terminating } else { readiness };
-        let port = |port: &super::objects::Port| AssignedPort {
-            port: service.written(port, port.number),
+        let readiness = self.slices_of(key).flat_map(super::objects::SliceInfo::readiness).min()?;
+        let readiness = if self.meshed.contains(key) { EndpointReadiness::Terminating } else { readiness };
+        let port = |port: &super::objects::KubeServicePort| PortAssignment {
+            port: service.mesh_port(port, port.number),
             target: port.number,
             host,
         };
-        Some(AssignedService {
+        Some(ServiceAssignment {
             service: key.service_name(),
             ports: service.ports.iter().map(port).collect(),
             health: readiness.health().to_owned(),
@@ -41,9 +41,10 @@ impl PodServices {
     }
 }
 
-/// All `services` for each of `proxies` while it can take them, and else each for [`COPIES`] of them that have room.
-fn share_out(services: &[ObjectKey], proxies: impl Iterator<Item = PodUid>) -> Shares {
-    let mut shares: Shares = proxies.map(|proxy| (proxy, Vec::new())).collect();
+/// All `services` for each of `proxies` while it can take them, and else each for
+/// [`PROXIES_PER_SERVICE`] of them that have room.
+fn distribute(services: &[ObjectKey], proxies: impl Iterator<Item = PodUid>) -> ProxyShares {
+    let mut shares: ProxyShares = proxies.map(|proxy| (proxy, Vec::new())).collect();
     if services.len() <= MAX_SERVED {
         shares.values_mut().for_each(|share| share.extend_from_slice(services));
         return shares;
@@ -56,7 +57,7 @@ fn share_out(services: &[ObjectKey], proxies: impl Iterator<Item = PodUid>) -> S
         };
         let mut free: Vec<_> = shares.iter_mut().filter(|(_, share)| share.len() < MAX_SERVED).collect();
         free.sort_by_cached_key(|(proxy, _)| rank(proxy));
-        free.into_iter().take(COPIES).for_each(|(_, share)| share.push(service.clone()));
+        free.into_iter().take(PROXIES_PER_SERVICE).for_each(|(_, share)| share.push(service.clone()));
     }
     shares
 }
@@ -71,12 +72,12 @@ mod tests {
             (0..count).map(|n| ObjectKey { namespace: "shop".into(), name: format!("s{n}").into() }).collect()
         };
         let shares = |count: usize, proxies: usize| {
-            share_out(&services(count), (0..proxies).map(|n| format!("p{n}").into()))
+            distribute(&services(count), (0..proxies).map(|n| format!("p{n}").into()))
         };
         assert!(shares(MAX_SERVED, 3).values().all(|share| share.len() == MAX_SERVED));
         let many = shares(MAX_SERVED + 10, 4);
         let served: usize = many.values().map(Vec::len).sum();
-        assert_eq!(served, COPIES * (MAX_SERVED + 10));
+        assert_eq!(served, PROXIES_PER_SERVICE * (MAX_SERVED + 10));
         assert!(many.values().all(|share| share.len() <= MAX_SERVED));
         // one that goes leaves most of what the others serve as it was
         let fewer = shares(MAX_SERVED + 10, 3);

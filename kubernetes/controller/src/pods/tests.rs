@@ -24,10 +24,10 @@ fn sidecar(pods: &mut PodServices, uid: &str) {
 }
 
 /// `POD SERVICE PORT=TARGET HEALTH`, in order.
-fn lines(assignments: Option<Assignments>) -> Vec<String> {
-    let line = |(pod, services): (String, Vec<AssignedService>)| {
-        let service = |service: &AssignedService| {
-            let target = |port: &AssignedPort| {
+fn lines(assignments: Option<AssignmentsRequest>) -> Vec<String> {
+    let line = |(pod, services): (String, Vec<ServiceAssignment>)| {
+        let service = |service: &ServiceAssignment| {
+            let target = |port: &PortAssignment| {
                 port.host.map_or(port.target.to_string(), |host| format!("{host}:{}", port.target))
             };
             let ports: Vec<_> =
@@ -52,21 +52,21 @@ fn pods_serve_what_their_services_lead_to() {
     let ports = json!([{ "name": "http", "port": 80, "targetPort": "web" }, { "name": "dns", "port": 53, "protocol": "UDP" }]);
     pods.set_service(&service("web", 7, &ports));
     pods.set_slice(&slice("web-1", "web", WEB, &[("a", ready(true)), ("b", ready(false))]));
-    assert_eq!(lines(pods.changes()), Vec::<String>::new(), "neither has a sidecar");
+    assert_eq!(lines(pods.take_changes()), Vec::<String>::new(), "neither has a sidecar");
     sidecar(&mut pods, "a");
     sidecar(&mut pods, "b");
     let (a, b) = ("a web.shop 80/http=8080 healthy", "b web.shop 80/http=8080 unhealthy");
-    assert_eq!(lines(pods.changes()), [a, b]);
-    assert_eq!((pods.revision(), pods.changes()), (7, None));
+    assert_eq!(lines(pods.take_changes()), [a, b]);
+    assert_eq!((pods.revision(), pods.take_changes()), (7, None));
     // the same in IPv6
     pods.set_slice(&slice("web-2", "web", WEB, &[("a", ready(true))]));
-    assert_eq!(pods.changes(), None);
+    assert_eq!(pods.take_changes(), None);
     pods.set_slice(&slice("web-1", "web", WEB, &[("a", json!({ "terminating": true })), ("b", ready(true))]));
     let (a, b) = ("a web.shop 80/http=8080 draining", "b web.shop 80/http=8080 healthy");
-    assert_eq!(lines(pods.changes()), [a, b]);
-    assert_eq!(lines(Some(pods.all())), [a, b]);
+    assert_eq!(lines(pods.take_changes()), [a, b]);
+    assert_eq!(lines(Some(pods.all_assignments())), [a, b]);
     pods.remove_service(&ObjectKey { namespace: "shop".into(), name: "web".into() });
-    assert_eq!(lines(pods.changes()), ["a", "b"]);
+    assert_eq!(lines(pods.take_changes()), ["a", "b"]);
 }
 
 #[test]
@@ -80,23 +80,23 @@ fn a_service_comes_into_the_mesh_when_all_ready_pods_have_sidecars() {
     let served = |pod: &str| format!("{pod} web.shop 80/http=8080 healthy");
     sidecar(&mut pods, "new-1");
     pods.set_slice(&of(&["old", "new-1"]));
-    assert_eq!(pods.changes(), None, "one of two would get all requests");
+    assert_eq!(pods.take_changes(), None, "one of two would get all requests");
     sidecar(&mut pods, "new-2");
     pods.set_slice(&of(&["new-1", "new-2"]));
-    assert_eq!(lines(pods.changes()), [served("new-1"), served("new-2")]);
+    assert_eq!(lines(pods.take_changes()), [served("new-1"), served("new-2")]);
     pods.set_slice(&of(&["new-1", "plain"]));
-    assert_eq!(lines(pods.changes()), ["new-2"], "it stays in the mesh while a pod has a sidecar");
+    assert_eq!(lines(pods.take_changes()), ["new-2"], "it stays in the mesh while a pod has a sidecar");
     pods.set_slice(&of(&["plain"]));
     pods.set_slice(&of(&["plain", "new-2"]));
-    assert_eq!(lines(pods.changes()), ["new-1"], "it had left the mesh");
+    assert_eq!(lines(pods.take_changes()), ["new-1"], "it had left the mesh");
 
     // another controller finds it as it is
     let mut other = PodServices::default();
-    other.already_meshed(["web.shop"].into_iter());
+    other.mark_meshed(["web.shop"].into_iter());
     other.set_service(&service("web", 1, &json!([{ "name": "http", "port": 80 }])));
     sidecar(&mut other, "new-1");
     other.set_slice(&of(&["new-1", "plain"]));
-    assert_eq!(lines(other.changes()), [served("new-1")]);
+    assert_eq!(lines(other.take_changes()), [served("new-1")]);
 }
 
 /// `service` with `changes` in its spec.
@@ -113,7 +113,7 @@ fn what_stands_for_no_pods_is_left_alone() {
     pods.set_slice(&slice("web-1", "web", WEB, &[("a", ready(true))]));
     let external = service("web", 1, &json!([{ "name": "http", "port": 80 }]));
     pods.set_service(&changed(&external, &json!({ "type": "ExternalName" })));
-    assert_eq!(pods.changes(), None);
+    assert_eq!(pods.take_changes(), None);
     let mut without_service = slice("web-1", "web", WEB, &[("a", ready(true))]);
     without_service.metadata.labels = None;
     pods.set_slice(&without_service);
@@ -127,17 +127,17 @@ fn a_headless_service_has_the_ports_of_its_pods() {
     pods.set_slice(&slice("web-1", "web", WEB, &[("a", ready(true))]));
     let headless = service("web", 1, &json!([{ "name": "http", "port": 80, "targetPort": 8080 }]));
     pods.set_service(&changed(&headless, &json!({ "clusterIP": "None" })));
-    assert_eq!(lines(pods.changes()), ["a web.shop 8080/http=8080 healthy"]);
+    assert_eq!(lines(pods.take_changes()), ["a web.shop 8080/http=8080 healthy"]);
     // proxies have no address to send to
     pods.set_exported(
         ObjectKey { namespace: "shop".into(), name: "web".into() },
         "Export",
-        Export::default(),
+        ExportMetadata::default(),
     );
     let proxy = json!({ "uid": "proxy", "labels": { causeway_inject::SIDECAR: PROXY } });
     pods.set_sidecar(&serde_json::from_value(proxy).unwrap());
     pods.remove_sidecar("a");
-    assert_eq!(lines(pods.changes()), ["a"]);
+    assert_eq!(lines(pods.take_changes()), ["a"]);
 }
 
 #[test]
@@ -147,22 +147,22 @@ fn a_proxy_serves_what_is_exported_and_has_no_sidecars() {
     pods.set_sidecar(&serde_json::from_value(proxy).unwrap());
     pods.set_service(&service("web", 1, &json!([{ "name": "http", "port": 80 }])));
     pods.set_slice(&slice("web-1", "web", WEB, &[("a", ready(true))]));
-    assert_eq!(pods.changes(), None);
+    assert_eq!(pods.take_changes(), None);
     let web = ObjectKey { namespace: "shop".into(), name: "web".into() };
-    pods.set_exported(web.clone(), "Export", Export::default());
-    pods.set_exported(web.clone(), "ServiceExport", Export::default());
+    pods.set_exported(web.clone(), "Export", ExportMetadata::default());
+    pods.set_exported(web.clone(), "ServiceExport", ExportMetadata::default());
     pods.remove_exported(&web, "Export");
-    assert_eq!(lines(pods.changes()), ["proxy web.shop 80/http=10.0.0.1:80 healthy"]);
+    assert_eq!(lines(pods.take_changes()), ["proxy web.shop 80/http=10.0.0.1:80 healthy"]);
     sidecar(&mut pods, "a");
     let handed_over = ["a web.shop 80/http=8080 healthy", "proxy web.shop 80/http=10.0.0.1:80 draining"];
-    assert_eq!(lines(pods.changes()), handed_over);
-    assert!(pods.hands_over());
+    assert_eq!(lines(pods.take_changes()), handed_over);
+    assert!(pods.is_handing_over());
     pods.end_handover();
-    assert_eq!(lines(pods.changes()), ["proxy"]);
+    assert_eq!(lines(pods.take_changes()), ["proxy"]);
     pods.remove_sidecar("a");
-    assert_eq!(lines(pods.changes()), ["a", "proxy web.shop 80/http=10.0.0.1:80 healthy"]);
+    assert_eq!(lines(pods.take_changes()), ["a", "proxy web.shop 80/http=10.0.0.1:80 healthy"]);
     pods.remove_exported(&web, "ServiceExport");
-    assert_eq!(lines(pods.changes()), ["proxy"]);
+    assert_eq!(lines(pods.take_changes()), ["proxy"]);
 }
 
 #[test]
@@ -170,7 +170,12 @@ fn the_registry_has_the_ports_of_services_that_can_be_called() {
     let mut pods = PodServices::default();
     let declared = |pods: &mut PodServices| -> Option<Vec<String>> {
         let line = |(key, service): (ObjectKey, declared::DeclaredService)| {
-            format!("{} {} {}", key.name, service.ports.join(","), service.obstacle.unwrap_or("callable"))
+            format!(
+                "{} {} {}",
+                key.name,
+                service.ports.join(","),
+                service.unavailable_reason.unwrap_or("callable")
+            )
         };
         pods.declared().map(|services| services.into_iter().map(line).collect())
     };
@@ -191,7 +196,7 @@ fn the_registry_has_the_ports_of_services_that_can_be_called() {
     pods.set_service(&changed(&headless, &json!({ "clusterIP": "None" })));
     pods.set_slice(&slice("db-1", "db", WEB, &[("a", ready(true))]));
     assert_eq!(declared(&mut pods).unwrap()[0], "db 8080/http callable");
-    assert!(lines(pods.changes())[0].contains("db.shop 8080/http=8080"));
+    assert!(lines(pods.take_changes())[0].contains("db.shop 8080/http=8080"));
     pods.remove_service(&ObjectKey { namespace: "shop".into(), name: "web".into() });
     assert_eq!(declared(&mut pods).unwrap().len(), 1);
 }
@@ -206,12 +211,13 @@ fn addresses_that_somebody_wrote_down_are_exported_by_proxies() {
     pods.set_exported(
         ObjectKey { namespace: "shop".into(), name: "legacy".into() },
         "Export",
-        Export::default(),
+        ExportMetadata::default(),
     );
-    let obstacle = |pods: &mut PodServices| pods.declared().unwrap().into_values().next().unwrap().obstacle;
+    let obstacle =
+        |pods: &mut PodServices| pods.declared().unwrap().into_values().next().unwrap().unavailable_reason;
     assert!(obstacle(&mut pods).unwrap().contains("there is no proxy"));
     let proxy = json!({ "uid": "proxy", "labels": { causeway_inject::SIDECAR: PROXY } });
     pods.set_sidecar(&serde_json::from_value(proxy).unwrap());
-    assert_eq!(lines(pods.changes()), ["proxy legacy.shop 80/http=10.0.0.1:80 healthy"]);
+    assert_eq!(lines(pods.take_changes()), ["proxy legacy.shop 80/http=10.0.0.1:80 healthy"]);
     assert_eq!(obstacle(&mut pods), None);
 }

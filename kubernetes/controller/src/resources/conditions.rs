@@ -2,21 +2,21 @@
 
 use super::gateway_api::is_parent;
 use super::references::UnresolvedRefs;
-use super::sources::Form;
-use super::translate::Rejection;
-use causeway_gateway::admin::api::Warning;
+use super::sources::SourceForm;
+use super::translate::ObjectRejection;
+use causeway_gateway::admin::api::ApiWarning;
 use serde_json::{Value, json};
 
 /// By which name routes of the Gateway API know this controller.
-const CONTROLLER: &str = "causeway.mesh/controller";
+const CONTROLLER_NAME: &str = "causeway.mesh/controller";
 
 /// What has become of an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Outcome {
+pub(crate) struct ObjectOutcome {
     /// Why the registry does not have it.
-    pub(crate) rejection: Option<Rejection>,
+    pub(crate) rejection: Option<ObjectRejection>,
     /// Names in it that nothing has.
-    pub(crate) warnings: Vec<Warning>,
+    pub(crate) warnings: Vec<ApiWarning>,
     /// What it still waits for.
     pub(crate) pending: Option<String>,
     /// In what other clusters export the same service differently.
@@ -25,7 +25,7 @@ pub(crate) struct Outcome {
     pub(crate) unresolved: UnresolvedRefs,
 }
 
-impl Outcome {
+impl ObjectOutcome {
     /// Whether nothing is left to do or to wait for.
     pub(crate) fn is_settled(&self) -> bool {
         self.rejection.is_none() && self.warnings.is_empty() && self.pending.is_none()
@@ -33,52 +33,52 @@ impl Outcome {
 }
 
 /// A condition of a status.
-struct Condition {
+struct StatusCondition {
     name: &'static str,
     is_true: bool,
     reason: String,
     message: String,
 }
 
-impl Condition {
-    fn yes(name: &'static str, reason: &str) -> Self {
+impl StatusCondition {
+    fn met(name: &'static str, reason: &str) -> Self {
         Self { name, is_true: true, reason: reason.to_owned(), message: String::new() }
     }
 
-    fn no(name: &'static str, reason: &str, message: &str) -> Self {
-        Self { name, is_true: false, reason: camel(reason), message: message.to_owned() }
+    fn unmet(name: &'static str, reason: &str, message: &str) -> Self {
+        Self { name, is_true: false, reason: camel_case(reason), message: message.to_owned() }
     }
 }
 
 /// A reason as conditions write it: `name-unknown` is `NameUnknown`.
-fn camel(reason: &str) -> String {
-    let mut camel = String::new();
+fn camel_case(reason: &str) -> String {
+    let mut camel_case = String::new();
     for word in reason.split('-') {
         let mut letters = word.chars();
-        camel.extend(letters.next().map(|first| first.to_ascii_uppercase()));
-        camel.push_str(letters.as_str());
+        camel_case.extend(letters.next().map(|first| first.to_ascii_uppercase()));
+        camel_case.push_str(letters.as_str());
     }
-    camel
+    camel_case
 }
 
 /// The status of an object with `before`, once it says `outcome`; nothing if it does already. `spec` is
 /// the object's.
 pub(crate) fn status(
-    form: Form,
+    form: SourceForm,
     spec: &Value,
     before: &Value,
-    outcome: &Outcome,
+    outcome: &ObjectOutcome,
     generation: Option<i64>,
     now: &str,
 ) -> Option<Value> {
-    if form != Form::GatewayRoute {
+    if form != SourceForm::GatewayRoute {
         let merged = merged(&before["conditions"], &conditions(form, outcome), generation, now);
         return merged.map(|conditions| json!({ "conditions": conditions }));
     }
     // each parent has a status of its own from everybody who is concerned
     let known = before["parents"].as_array().cloned().unwrap_or_default();
     let (own, mut parents): (Vec<Value>, Vec<Value>) =
-        known.into_iter().partition(|parent| parent["controllerName"] == CONTROLLER);
+        known.into_iter().partition(|parent| parent["controllerName"] == CONTROLLER_NAME);
     let mut is_new = false;
     let refs = spec["parentRefs"].as_array().into_iter().flatten().filter(|parent| is_parent(parent));
     let mut count = 0;
@@ -94,81 +94,83 @@ pub(crate) fn status(
             }
             None => conditions.clone(),
         };
-        parents.push(json!({ "parentRef": parent, "controllerName": CONTROLLER, "conditions": conditions }));
+        parents.push(
+            json!({ "parentRef": parent, "controllerName": CONTROLLER_NAME, "conditions": conditions }),
+        );
     }
     (is_new || count != own.len()).then(|| json!({ "parents": parents }))
 }
 
-fn conditions(form: Form, outcome: &Outcome) -> Vec<Condition> {
+fn conditions(form: SourceForm, outcome: &ObjectOutcome) -> Vec<StatusCondition> {
     let (rejection, warning) = (outcome.rejection.as_ref(), outcome.warnings.first());
     let refused = |name, reason: Option<&str>| {
-        let refusal = |rejection: &Rejection| {
-            Condition::no(name, reason.unwrap_or(&rejection.reason), &rejection.message)
+        let refusal = |rejection: &ObjectRejection| {
+            StatusCondition::unmet(name, reason.unwrap_or(&rejection.reason), &rejection.message)
         };
         rejection.map(refusal)
     };
     let resolved = || match (&outcome.unresolved.backend, warning) {
-        (Some(problem), _) => Condition::no("ResolvedRefs", &problem.reason, &problem.message),
-        (None, Some(warning)) => Condition::no("ResolvedRefs", &warning.reason, &warning.message),
-        (None, None) => Condition::yes("ResolvedRefs", "ResolvedRefs"),
+        (Some(problem), _) => StatusCondition::unmet("ResolvedRefs", &problem.reason, &problem.message),
+        (None, Some(warning)) => StatusCondition::unmet("ResolvedRefs", &warning.reason, &warning.message),
+        (None, None) => StatusCondition::met("ResolvedRefs", "ResolvedRefs"),
     };
     match form {
-        Form::Document => {
+        SourceForm::Document => {
             let accepted =
-                refused("Accepted", None).unwrap_or_else(|| Condition::yes("Accepted", "Accepted"));
+                refused("Accepted", None).unwrap_or_else(|| StatusCondition::met("Accepted", "Accepted"));
             let programmed = match (rejection, &outcome.pending) {
                 (Some(_), _) => {
-                    Condition::no("Programmed", "Invalid", "what was accepted last stays in effect")
+                    StatusCondition::unmet("Programmed", "Invalid", "what was accepted last stays in effect")
                 }
-                (None, Some(pending)) => Condition::no("Programmed", "Pending", pending),
-                (None, None) => Condition::yes("Programmed", "Programmed"),
+                (None, Some(pending)) => StatusCondition::unmet("Programmed", "Pending", pending),
+                (None, None) => StatusCondition::met("Programmed", "Programmed"),
             };
             vec![accepted, programmed, resolved()]
         }
-        Form::ServiceExport => {
-            let valid = refused("Valid", None).unwrap_or_else(|| Condition::yes("Valid", "Valid"));
+        SourceForm::ServiceExport => {
+            let valid = refused("Valid", None).unwrap_or_else(|| StatusCondition::met("Valid", "Valid"));
             let ready = match (rejection, &outcome.pending, warning) {
-                (Some(_), ..) => Condition::no("Ready", "Failed", ""),
-                (None, Some(pending), _) => Condition::no("Ready", "Pending", pending),
-                (None, None, Some(warning)) => Condition::no("Ready", "Pending", &warning.message),
-                (None, None, None) => Condition::yes("Ready", "Exported"),
+                (Some(_), ..) => StatusCondition::unmet("Ready", "Failed", ""),
+                (None, Some(pending), _) => StatusCondition::unmet("Ready", "Pending", pending),
+                (None, None, Some(warning)) => StatusCondition::unmet("Ready", "Pending", &warning.message),
+                (None, None, None) => StatusCondition::met("Ready", "Exported"),
             };
             let conflict = match outcome.conflicts.as_slice() {
-                [] => Condition::no("Conflict", "NoConflicts", ""),
-                all => Condition {
+                [] => StatusCondition::unmet("Conflict", "NoConflicts", ""),
+                all => StatusCondition {
                     message: "clusters export this service differently: the first export counts".to_owned(),
-                    ..Condition::yes("Conflict", &all.join(","))
+                    ..StatusCondition::met("Conflict", &all.join(","))
                 },
             };
             vec![valid, ready, conflict]
         }
-        Form::Service | Form::GatewayRoute => Vec::new(),
+        SourceForm::Service | SourceForm::GatewayRoute => Vec::new(),
     }
 }
 
 /// What is said of a route of the Gateway API at one of its parents, by its place among those that are Services.
-fn conditions_at_parent(outcome: &Outcome, place: usize) -> Vec<Condition> {
+fn conditions_at_parent(outcome: &ObjectOutcome, index: usize) -> Vec<StatusCondition> {
     // The registry numbers only the parents that it was given.
     let left_out = &outcome.unresolved.parents;
-    let own = format!("spec.parentRefs[{}].", place - left_out.range(..place).count());
+    let own = format!("spec.parentRefs[{}].", index - left_out.range(..index).count());
     let unknown = outcome.warnings.iter().find(|warning| warning.path.starts_with(&own));
-    let unknown = left_out.get(&place).or(unknown.map(|warning| &warning.message));
+    let unknown = left_out.get(&index).or(unknown.map(|warning| &warning.message));
     let backend = outcome.warnings.iter().find(|warning| !warning.path.starts_with("spec.parentRefs["));
     let accepted = match (&outcome.rejection, unknown) {
-        (Some(rejection), _) => Condition::no("Accepted", "UnsupportedValue", &rejection.message),
-        (None, Some(message)) => Condition::no("Accepted", "NoMatchingParent", message),
-        (None, None) => Condition::yes("Accepted", "Accepted"),
+        (Some(rejection), _) => StatusCondition::unmet("Accepted", "UnsupportedValue", &rejection.message),
+        (None, Some(message)) => StatusCondition::unmet("Accepted", "NoMatchingParent", message),
+        (None, None) => StatusCondition::met("Accepted", "Accepted"),
     };
     let resolved = match (&outcome.unresolved.backend, backend) {
-        (Some(problem), _) => Condition::no("ResolvedRefs", &problem.reason, &problem.message),
-        (None, Some(warning)) => Condition::no("ResolvedRefs", "BackendNotFound", &warning.message),
-        (None, None) => Condition::yes("ResolvedRefs", "ResolvedRefs"),
+        (Some(problem), _) => StatusCondition::unmet("ResolvedRefs", &problem.reason, &problem.message),
+        (None, Some(warning)) => StatusCondition::unmet("ResolvedRefs", "BackendNotFound", &warning.message),
+        (None, None) => StatusCondition::met("ResolvedRefs", "ResolvedRefs"),
     };
     vec![accepted, resolved]
 }
 
 /// `known` conditions with those that are `wanted`; nothing if they are there already.
-fn merged(known: &Value, wanted: &[Condition], generation: Option<i64>, now: &str) -> Option<Value> {
+fn merged(known: &Value, wanted: &[StatusCondition], generation: Option<i64>, now: &str) -> Option<Value> {
     let known = known.as_array().map_or(&[][..], Vec::as_slice);
     let mut merged: Vec<Value> = known
         .iter()
@@ -176,7 +178,7 @@ fn merged(known: &Value, wanted: &[Condition], generation: Option<i64>, now: &st
         .cloned()
         .collect();
     let mut is_new = false;
-    for Condition { name, is_true, reason, message } in wanted {
+    for StatusCondition { name, is_true, reason, message } in wanted {
         let status = if *is_true { "True" } else { "False" };
         let before = known.iter().find(|known| known["type"] == *name);
         let since = before.filter(|before| before["status"] == status);
@@ -202,13 +204,13 @@ mod tests {
     #[test]
     fn a_status_is_written_once_and_keeps_when_something_became_so() {
         let spec = json!({});
-        let good = Outcome::default();
-        let first = status(Form::Document, &spec, &Value::Null, &good, Some(1), "monday").unwrap();
+        let good = ObjectOutcome::default();
+        let first = status(SourceForm::Document, &spec, &Value::Null, &good, Some(1), "monday").unwrap();
         assert_eq!(find(&first, "Accepted")["status"], "True");
-        assert_eq!(status(Form::Document, &spec, &first, &good, Some(1), "tuesday"), None);
-        let rejection = Some(Rejection::new("name-unknown", "no".to_owned()));
-        let bad = Outcome { rejection, ..Outcome::default() };
-        let second = status(Form::Document, &spec, &first, &bad, Some(2), "tuesday").unwrap();
+        assert_eq!(status(SourceForm::Document, &spec, &first, &good, Some(1), "tuesday"), None);
+        let rejection = Some(ObjectRejection::new("name-unknown", "no".to_owned()));
+        let bad = ObjectOutcome { rejection, ..ObjectOutcome::default() };
+        let second = status(SourceForm::Document, &spec, &first, &bad, Some(2), "tuesday").unwrap();
         let accepted = find(&second, "Accepted");
         assert_eq!(
             (&accepted["status"], &accepted["reason"], &accepted["lastTransitionTime"]),
@@ -229,13 +231,17 @@ mod tests {
         let other = json!({ "parentRef": gateway, "controllerName": "example.com/other", "conditions": [] });
         let before = json!({ "parents": [other] });
         let first =
-            status(Form::GatewayRoute, &spec, &before, &Outcome::default(), Some(1), "monday").unwrap();
+            status(SourceForm::GatewayRoute, &spec, &before, &ObjectOutcome::default(), Some(1), "monday")
+                .unwrap();
         assert_eq!((&first["parents"][0], &first["parents"][1]["parentRef"]), (&other, &service));
-        assert_eq!(status(Form::GatewayRoute, &spec, &first, &Outcome::default(), Some(1), "tuesday"), None);
+        assert_eq!(
+            status(SourceForm::GatewayRoute, &spec, &first, &ObjectOutcome::default(), Some(1), "tuesday"),
+            None
+        );
         // each parent is told of what concerns it
         let missing = json!({ "group": "", "kind": "Service", "name": "ordres" });
         let both = json!({ "parentRefs": [service, gateway, missing] });
-        let warning = |path: &str| Warning {
+        let warning = |path: &str| ApiWarning {
             reason: "name-unknown".to_owned(),
             path: path.to_owned(),
             name: String::new(),
@@ -243,8 +249,9 @@ mod tests {
             message: path.to_owned(),
         };
         let warnings = vec![warning("spec.parentRefs[1].name"), warning("spec.rules[0].backendRefs[0].name")];
-        let outcome = Outcome { warnings, ..Outcome::default() };
-        let told = status(Form::GatewayRoute, &both, &Value::Null, &outcome, Some(1), "monday").unwrap();
+        let outcome = ObjectOutcome { warnings, ..ObjectOutcome::default() };
+        let told =
+            status(SourceForm::GatewayRoute, &both, &Value::Null, &outcome, Some(1), "monday").unwrap();
         let reasons = |at: usize| {
             ["Accepted", "ResolvedRefs"].map(|name| find(&told["parents"][at], name)["reason"].clone())
         };
@@ -254,13 +261,14 @@ mod tests {
         let mut outcome = outcome;
         outcome.unresolved.parents.insert(0, "no such port".to_owned());
         let three = json!({ "parentRefs": [service, service, missing] });
-        let told = status(Form::GatewayRoute, &three, &Value::Null, &outcome, None, "").unwrap();
+        let told = status(SourceForm::GatewayRoute, &three, &Value::Null, &outcome, None, "").unwrap();
         let messages = [0, 1, 2].map(|at| find(&told["parents"][at], "Accepted")["message"].clone());
         assert_eq!(messages, ["no such port", "", "spec.parentRefs[1].name"]);
         // a parent that is not one any more loses its status
         let spec = json!({ "parentRefs": [gateway] });
         let last =
-            status(Form::GatewayRoute, &spec, &first, &Outcome::default(), Some(2), "tuesday").unwrap();
+            status(SourceForm::GatewayRoute, &spec, &first, &ObjectOutcome::default(), Some(2), "tuesday")
+                .unwrap();
         assert_eq!(last, before);
     }
 }

@@ -41,7 +41,7 @@ fn translate_rule(rule: &mut Value, namespace: &str) {
         *name = label(name).into_owned();
     }
     for backend in items(rule.get_mut("backendRefs")) {
-        let mut translated = referred(backend, namespace);
+        let mut translated = translate_reference(backend, namespace);
         translate_filters(backend, namespace);
         for field in ["weight", "filters"] {
             let given = backend.get(field).filter(|given| **given != json!([]));
@@ -63,11 +63,10 @@ fn translate_filters(part: &mut Value, namespace: &str) {
     for filter in items(part.get_mut("filters")) {
         let Some(mirror) = filter.get_mut("requestMirror").and_then(Value::as_object_mut) else { continue };
         if let Some(backend) = mirror.get_mut("backendRef") {
-            *backend = referred(backend, namespace).into();
+            *backend = translate_reference(backend, namespace).into();
         }
         if let Some(fraction) = mirror.remove("fraction") {
-            let part =
-                |name, unless_given| fraction.get(name).and_then(Value::as_f64).unwrap_or(unless_given);
+            let part = |name, fallback| fraction.get(name).and_then(Value::as_f64).unwrap_or(fallback);
             let percent = percent(part("numerator", 0.0), part("denominator", 100.0));
             mirror.insert("percent".to_owned(), percent.into());
         }
@@ -75,7 +74,7 @@ fn translate_filters(part: &mut Value, namespace: &str) {
 }
 
 fn parent_ref(reference: &Value, namespace: &str) -> Value {
-    let mut parent = referred(reference, namespace);
+    let mut parent = translate_reference(reference, namespace);
     if namespace_of(reference, namespace) != namespace {
         parent.insert("from".to_owned(), callers(namespace));
     }
@@ -87,7 +86,7 @@ fn namespace_of<'a>(reference: &'a Value, own: &'a str) -> &'a str {
 }
 
 /// What a reference names, as routes of the mesh do.
-fn referred(reference: &Value, namespace: &str) -> Map<String, Value> {
+fn translate_reference(reference: &Value, namespace: &str) -> Map<String, Value> {
     let name = reference.get("name").and_then(Value::as_str).unwrap_or_default();
     let name = format!("{name}.{}", namespace_of(reference, namespace));
     let port = reference.get("port").map(|port| ("port".to_owned(), port.clone()));
@@ -96,14 +95,14 @@ fn referred(reference: &Value, namespace: &str) -> Map<String, Value> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::sources::Source;
+    use super::super::sources::SourceKind;
     use super::super::translate::tests::object;
     use super::super::translate::{document, document_id, spec};
     use super::*;
     use causeway_gateway::admin::api::check_documents;
 
     fn translated(kind: &str, given: &Value) -> Value {
-        let (source, object) = (Source::of(kind).unwrap(), object(kind, Some("shop"), "a", given));
+        let (source, object) = (SourceKind::of(kind).unwrap(), object(kind, Some("shop"), "a", given));
         let document = document(&document_id(source, &object), &spec(source, &object).unwrap().unwrap());
         assert_eq!(check_documents(std::slice::from_ref(&document)), [], "{document}");
         document

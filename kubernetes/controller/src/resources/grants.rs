@@ -1,6 +1,6 @@
 //! `ReferenceGrant` objects (GEP-709): which routes may use the backends of another namespace.
 
-use super::sources::{GATEWAY_API, Source};
+use super::sources::{GATEWAY_API, SourceKind};
 use crate::pods::ObjectKey;
 use futures_util::stream::{BoxStream, StreamExt, pending};
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
@@ -75,7 +75,7 @@ impl ReferenceGrants {
     }
 
     /// Whether routes of this kind in `namespace` may use `to`; `None` until grants are listed.
-    pub(super) fn allow(&self, route: &Source, namespace: &str, to: &GrantTarget<'_>) -> Option<bool> {
+    pub(super) fn allow(&self, route: &SourceKind, namespace: &str, to: &GrantTarget<'_>) -> Option<bool> {
         if self.policy == GrantPolicy::Ignore || to.namespace == namespace {
             return Some(true);
         }

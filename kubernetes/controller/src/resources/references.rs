@@ -8,8 +8,8 @@ mod tests;
 
 use super::gateway_api::{MULTICLUSTER, is_parent, percent};
 use super::grants::{GrantTarget, ReferenceGrants};
-use super::sources::{Form, Source};
-use super::translate::{Rejection, items};
+use super::sources::{SourceForm, SourceKind};
+use super::translate::{ObjectRejection, items};
 use crate::pods::{DeclaredServices, ObjectKey};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ pub(crate) struct UnresolvedRefs {
     /// Why a parent was left out, by its index among the parents that are services.
     pub(crate) parents: BTreeMap<usize, String>,
     /// The first backend or filter that was left out.
-    pub(crate) backend: Option<Rejection>,
+    pub(crate) backend: Option<ObjectRejection>,
 }
 
 /// A route with only usable references.
@@ -32,7 +32,7 @@ pub(super) struct ResolvedRoute {
 
 /// What the references of one route are resolved against.
 pub(super) struct RouteResolver<'a> {
-    pub(super) source: &'a Source,
+    pub(super) source: &'a SourceKind,
     pub(super) namespace: &'a str,
     /// `None` until Services are listed.
     pub(super) services: Option<&'a DeclaredServices>,
@@ -41,32 +41,35 @@ pub(super) struct RouteResolver<'a> {
 
 /// The result depends on objects that are not listed yet.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct NotListed;
+pub(super) struct NotListedError;
 
 /// The first problem that was found.
-type FirstProblem = Option<Rejection>;
+type FirstProblem = Option<ObjectRejection>;
 
 impl RouteResolver<'_> {
-    pub(super) fn resolve(&self, spec: &Value) -> Result<ResolvedRoute, NotListed> {
+    pub(super) fn resolve(&self, spec: &Value) -> Result<ResolvedRoute, NotListedError> {
         let (mut spec, mut unresolved) = (spec.clone(), UnresolvedRefs::default());
-        if self.source.form == Form::GatewayRoute
-            && let Some(Value::Array(parents)) = spec.get_mut("parentRefs")
+        if self.source.form == SourceForm::GatewayRoute
+            && let Some(Value::Array(resolve_parents)) = spec.get_mut("parentRefs")
         {
-            unresolved.parents = self.parents(parents)?;
+            unresolved.parents = self.resolve_parents(resolve_parents)?;
         }
-        for rule in items(spec.get_mut("rules")) {
-            self.rule(rule, &mut unresolved.backend)?;
+        for resolve_rule in items(spec.get_mut("rules")) {
+            self.resolve_rule(resolve_rule, &mut unresolved.backend)?;
         }
         Ok(ResolvedRoute { spec, unresolved })
     }
 
     /// Replaces port names by numbers, and removes the parents that have no such port.
-    fn parents(&self, parents: &mut Vec<Value>) -> Result<BTreeMap<usize, String>, NotListed> {
+    fn resolve_parents(
+        &self,
+        resolve_parents: &mut Vec<Value>,
+    ) -> Result<BTreeMap<usize, String>, NotListedError> {
         let mut unresolved = BTreeMap::new();
-        let services = std::mem::take(parents).into_iter().filter(is_parent);
+        let services = std::mem::take(resolve_parents).into_iter().filter(is_parent);
         for (index, mut parent) in services.enumerate() {
             if let Some(name) = parent["sectionName"].as_str() {
-                match self.named_port(&parent, name, self.services.ok_or(NotListed)?) {
+                match self.named_port(&parent, name, self.services.ok_or(NotListedError)?) {
                     Ok(port) => parent["port"] = port.into(),
                     Err(message) => {
                         unresolved.insert(index, message);
@@ -74,7 +77,7 @@ impl RouteResolver<'_> {
                     }
                 }
             }
-            parents.push(parent);
+            resolve_parents.push(parent);
         }
         Ok(unresolved)
     }
@@ -103,17 +106,21 @@ impl RouteResolver<'_> {
     }
 
     /// Removes unusable backends, and fails the share of requests that they would have got.
-    fn rule(&self, rule: &mut Value, problem: &mut FirstProblem) -> Result<(), NotListed> {
-        let mut failing = if self.filters(rule, problem)? { 0.0 } else { 100.0 };
-        if let Some(Value::Array(backends)) = rule.get_mut("backendRefs") {
+    fn resolve_rule(
+        &self,
+        resolve_rule: &mut Value,
+        problem: &mut FirstProblem,
+    ) -> Result<(), NotListedError> {
+        let mut failing = if self.resolve_filters(resolve_rule, problem)? { 0.0 } else { 100.0 };
+        if let Some(Value::Array(backends)) = resolve_rule.get_mut("backendRefs") {
             let (count, total) = (backends.len(), weight(backends));
             for mut backend in std::mem::take(backends) {
-                if self.is_usable(&backend, problem)? && self.filters(&mut backend, problem)? {
+                if self.is_usable(&backend, problem)? && self.resolve_filters(&mut backend, problem)? {
                     backends.push(backend);
                 }
             }
             // A Route with only weights of 0 is left to the registry, which rejects it.
-            if backends.len() < count || (count > 0 && self.source.form == Form::GatewayRoute) {
+            if backends.len() < count || (count > 0 && self.source.form == SourceForm::GatewayRoute) {
                 let usable = weight(backends);
                 if usable > 0.0 {
                     failing = percent(total - usable, total).max(failing);
@@ -124,46 +131,46 @@ impl RouteResolver<'_> {
             }
         }
         if failing > 0.0 {
-            self.fail(rule, failing);
+            self.fail(resolve_rule, failing);
         }
         Ok(())
     }
 
     /// Removes unusable filters of a rule or backend. False if requests must not pass without them.
-    fn filters(&self, owner: &mut Value, problem: &mut FirstProblem) -> Result<bool, NotListed> {
-        let Some(Value::Array(filters)) = owner.get_mut("filters") else { return Ok(true) };
+    fn resolve_filters(&self, owner: &mut Value, problem: &mut FirstProblem) -> Result<bool, NotListedError> {
+        let Some(Value::Array(resolve_filters)) = owner.get_mut("filters") else { return Ok(true) };
         let mut may_pass = true;
-        for filter in std::mem::take(filters) {
+        for filter in std::mem::take(resolve_filters) {
             if let Some(kind @ ("ExtensionRef" | "ExternalAuth")) = filter["type"].as_str() {
                 let message = format!("{kind} filters are not supported: remove the filter");
-                problem.get_or_insert(Rejection::new("invalid-kind", message));
+                problem.get_or_insert(ObjectRejection::new("invalid-kind", message));
                 may_pass = false;
                 continue;
             }
             let mirror = filter.pointer("/requestMirror/backendRef");
             if mirror.map_or(Ok(true), |backend| self.is_usable(backend, problem))? {
-                filters.push(filter);
+                resolve_filters.push(filter);
             }
         }
         Ok(may_pass)
     }
 
-    fn is_usable(&self, backend: &Value, problem: &mut FirstProblem) -> Result<bool, NotListed> {
+    fn is_usable(&self, backend: &Value, problem: &mut FirstProblem) -> Result<bool, NotListedError> {
         let target = self.target(backend);
         let GrantTarget { group, kind, namespace, name } = target;
         if !matches!((group, kind), ("", "Service") | (MULTICLUSTER, "ServiceImport")) {
             let message = format!("{kind} {name} cannot be a backend: use a Service or ServiceImport");
-            problem.get_or_insert(Rejection::new("invalid-kind", message));
+            problem.get_or_insert(ObjectRejection::new("invalid-kind", message));
             return Ok(false);
         }
-        let allowed = self.grants.allow(self.source, self.namespace, &target).ok_or(NotListed)?;
+        let allowed = self.grants.allow(self.source, self.namespace, &target).ok_or(NotListedError)?;
         if !allowed {
             let message = format!(
                 "no ReferenceGrant allows {kind} {namespace}/{name} as a backend: create one in \
                  namespace {namespace}, from group {}, kind {}, namespace {}",
                 self.source.group, self.source.kind, self.namespace
             );
-            problem.get_or_insert(Rejection::new("ref-not-permitted", message));
+            problem.get_or_insert(ObjectRejection::new("ref-not-permitted", message));
         }
         Ok(allowed)
     }
@@ -172,7 +179,7 @@ impl RouteResolver<'_> {
         let text = |field: &str| reference.get(field).and_then(Value::as_str);
         let name = text("name").unwrap_or_default();
         let (name, namespace) = match self.source.form {
-            Form::GatewayRoute => (name, text("namespace").unwrap_or(self.namespace)),
+            SourceForm::GatewayRoute => (name, text("namespace").unwrap_or(self.namespace)),
             _ => name.split_once('.').unwrap_or((name, self.namespace)),
         };
         let group = text("group").filter(|group| *group != "core").unwrap_or_default();
@@ -180,16 +187,16 @@ impl RouteResolver<'_> {
     }
 
     /// Answers `percent` of the requests of a rule with an error.
-    fn fail(&self, rule: &mut Value, percent: f64) {
+    fn fail(&self, resolve_rule: &mut Value, percent: f64) {
         let abort = match self.source.kind {
             "GRPCRoute" => json!({ "percent": percent, "grpcStatus": "unavailable" }),
             _ => json!({ "percent": percent, "statusCode": 500 }),
         };
-        let Some(rule) = rule.as_object_mut() else { return };
-        if let Value::Array(filters) = rule.entry("filters").or_insert_with(|| json!([])) {
+        let Some(resolve_rule) = resolve_rule.as_object_mut() else { return };
+        if let Value::Array(resolve_filters) = resolve_rule.entry("filters").or_insert_with(|| json!([])) {
             // A rule can have only one such filter.
-            filters.retain(|filter| filter.get("faultInjection").is_none());
-            filters.push(json!({ "faultInjection": { "abort": abort } }));
+            resolve_filters.retain(|filter| filter.get("faultInjection").is_none());
+            resolve_filters.push(json!({ "faultInjection": { "abort": abort } }));
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Applies routes again when the Services or grants that they refer to change.
 
 use super::references::RouteResolver;
-use super::{Resources, SOURCES};
+use super::{ResourceReconciler, SOURCES};
 use tokio::time::Instant;
 
-impl Resources {
+impl ResourceReconciler {
     /// Resolves the references of all routes, and makes those due whose result has changed.
     pub(super) fn resolve_routes(&mut self) {
         let (services, grants) = (self.services.as_deref(), &self.grants);

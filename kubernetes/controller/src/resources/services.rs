@@ -1,10 +1,10 @@
 //! Services of the Kubernetes cluster, which the registry has with the same ports.
 
-use super::sources::Form;
-use super::translate::{DocumentId, Rejection};
-use super::{ObjectId, Resources, SERVICE, SOURCES, Stored};
-use crate::assign::Declared;
-use crate::imports::Conflicts;
+use super::sources::SourceForm;
+use super::translate::{DocumentId, ObjectRejection};
+use super::{KubeObjectId, ResourceReconciler, SERVICE, SOURCES, TrackedObject};
+use crate::assignments::DeclaredSnapshot;
+use crate::imports::ExportConflicts;
 use crate::pods::{DeclaredServices, ObjectKey};
 use kube::core::DynamicObject;
 use serde_json::json;
@@ -15,9 +15,9 @@ fn port_names(services: &DeclaredServices) -> impl Iterator<Item = impl PartialE
     services.iter().map(|(key, service)| (key, &service.port_names))
 }
 
-impl Resources {
+impl ResourceReconciler {
     /// Takes the Services as they are now. One that has left the mesh stays as it was until it is deleted: its pods may come back.
-    pub(super) fn take_services(&mut self, services: Declared) {
+    pub(super) fn set_services(&mut self, services: DeclaredSnapshot) {
         let Some(services) = services else { return };
         let Some(source) = SOURCES.iter().position(|source| source.form == SERVICE.form) else { return };
         let before = self.objects.len();
@@ -26,10 +26,10 @@ impl Resources {
         for (key, service) in services.iter() {
             let (id, spec) = ((source, key.clone()), json!({ "ports": service.ports }));
             let known = self.objects.get(&id).map(|stored| &stored.object.data["spec"]);
-            let is_wanted = known.is_some() || service.obstacle.is_none();
+            let is_wanted = known.is_some() || service.unavailable_reason.is_none();
             if is_wanted && !service.ports.is_empty() && known != Some(&spec) {
                 let object = DynamicObject::new(&key.name, &SERVICE.resource()).within(&key.namespace);
-                self.objects.insert(id, Stored::new(object.data(json!({ "spec": spec }))));
+                self.objects.insert(id, TrackedObject::new(object.data(json!({ "spec": spec }))));
                 self.is_changed = true;
             }
         }
@@ -49,31 +49,33 @@ impl Resources {
     }
 
     /// Why other clusters cannot call a Service that is exported.
-    pub(super) fn obstacle(&self, key: &ObjectKey) -> Option<String> {
+    pub(super) fn unavailable_reason(&self, key: &ObjectKey) -> Option<String> {
         let services = self.services.as_ref()?;
         match services.get(key) {
-            Some(service) => service.obstacle.map(str::to_owned),
+            Some(service) => service.unavailable_reason.map(str::to_owned),
             None => Some(format!("there is no Service {} in namespace {}", key.name, key.namespace)),
         }
     }
 
     /// Refuses the export of what stands for a name elsewhere.
-    pub(super) fn exportable(&self, id: &ObjectId) -> Result<(), Rejection> {
+    pub(super) fn check_exportable(&self, id: &KubeObjectId) -> Result<(), ObjectRejection> {
         let service = self.services.as_ref().and_then(|services| services.get(&id.1));
-        if SOURCES[id.0].form == Form::ServiceExport && service.is_some_and(|service| service.is_external) {
+        if SOURCES[id.0].form == SourceForm::ServiceExport
+            && service.is_some_and(|service| service.is_external)
+        {
             let message =
                 "a Service of type ExternalName has no pods that other clusters could call".to_owned();
-            return Err(Rejection::new("invalid-service-type", message));
+            return Err(ObjectRejection::new("invalid-service-type", message));
         }
         Ok(())
     }
 
     /// Takes which exports differ from those of other clusters, to say so in their status.
-    pub(super) fn take_conflicts(&mut self, conflicts: Conflicts) {
+    pub(super) fn set_conflicts(&mut self, conflicts: ExportConflicts) {
         let before = std::mem::replace(&mut self.conflicts, conflicts);
         for (id, stored) in &mut self.objects {
             let service = id.1.service_name();
-            if SOURCES[id.0].form == Form::ServiceExport
+            if SOURCES[id.0].form == SourceForm::ServiceExport
                 && before.get(&service) != self.conflicts.get(&service)
             {
                 stored.due = Instant::now();

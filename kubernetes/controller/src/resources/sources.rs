@@ -4,17 +4,17 @@ use kube::core::{ApiResource, GroupVersionKind};
 
 /// A kind of objects, each of which becomes a document of the registry.
 #[derive(Debug)]
-pub(crate) struct Source {
+pub(crate) struct SourceKind {
     pub(crate) group: &'static str,
     version: &'static str,
     pub(crate) kind: &'static str,
     pub(crate) plural: &'static str,
-    pub(crate) form: Form,
+    pub(crate) form: SourceForm,
 }
 
 /// What objects look like, and their status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum SourceForm {
     /// As a document of the same kind.
     Document,
     /// A `Service` of Kubernetes.
@@ -30,42 +30,42 @@ const GROUP: &str = "causeway.mesh";
 pub(super) const GATEWAY_API: &str = "gateway.networking.k8s.io";
 
 /// Exports the Service of the same name to some clusters, or to all.
-pub(crate) const EXPORT: Source = own("Export", "exports");
+pub(crate) const EXPORT: SourceKind = causeway_kind("Export", "exports");
 /// Exports the Service of the same name to all clusters.
-pub(crate) const SERVICE_EXPORT: Source = Source {
+pub(crate) const SERVICE_EXPORT: SourceKind = SourceKind {
     group: "multicluster.x-k8s.io",
     version: "v1alpha1",
     kind: "ServiceExport",
     plural: "serviceexports",
-    form: Form::ServiceExport,
+    form: SourceForm::ServiceExport,
 };
 
 /// A Service that is in the mesh, or exported. It is not followed as the others are: `pods` knows it.
-pub(crate) const SERVICE: Source =
-    Source { group: "", version: "v1", kind: "Service", plural: "services", form: Form::Service };
+pub(crate) const SERVICE: SourceKind =
+    SourceKind { group: "", version: "v1", kind: "Service", plural: "services", form: SourceForm::Service };
 
 /// All of them. Where two objects ask for the same document, the kind that comes first here counts.
-pub(crate) static SOURCES: [Source; 9] = [
+pub(crate) static SOURCES: [SourceKind; 9] = [
     SERVICE,
-    own("AccessPolicy", "accesspolicies"),
-    own("Route", "routes"),
+    causeway_kind("AccessPolicy", "accesspolicies"),
+    causeway_kind("Route", "routes"),
     EXPORT,
-    own("Link", "links"),
-    own("Attestor", "attestors"),
+    causeway_kind("Link", "links"),
+    causeway_kind("Attestor", "attestors"),
     SERVICE_EXPORT,
     gateway_route("GRPCRoute", "grpcroutes"),
     gateway_route("HTTPRoute", "httproutes"),
 ];
 
-const fn own(kind: &'static str, plural: &'static str) -> Source {
-    Source { group: GROUP, version: "v1", kind, plural, form: Form::Document }
+const fn causeway_kind(kind: &'static str, plural: &'static str) -> SourceKind {
+    SourceKind { group: GROUP, version: "v1", kind, plural, form: SourceForm::Document }
 }
 
-const fn gateway_route(kind: &'static str, plural: &'static str) -> Source {
-    Source { group: GATEWAY_API, version: "v1", kind, plural, form: Form::GatewayRoute }
+const fn gateway_route(kind: &'static str, plural: &'static str) -> SourceKind {
+    SourceKind { group: GATEWAY_API, version: "v1", kind, plural, form: SourceForm::GatewayRoute }
 }
 
-impl Source {
+impl SourceKind {
     /// That of `kind`, if objects of it are followed.
     pub(crate) fn of(kind: &str) -> Option<&'static Self> {
         SOURCES.iter().find(|source| source.kind == kind)
@@ -73,7 +73,7 @@ impl Source {
 
     /// Whether its objects become routes.
     pub(crate) fn is_route(&self) -> bool {
-        self.form == Form::GatewayRoute || self.kind == "Route"
+        self.form == SourceForm::GatewayRoute || self.kind == "Route"
     }
 
     /// How the API server calls it.

@@ -4,7 +4,7 @@
 //! services and about no others.
 
 use super::gateway_api;
-use super::sources::{Form, Source};
+use super::sources::{SourceForm, SourceKind};
 use crate::attestor;
 use causeway_gateway::admin::api::API_VERSION;
 use kube::ResourceExt;
@@ -22,31 +22,31 @@ pub(crate) struct DocumentId {
 
 /// Why an object does not count.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Rejection {
+pub(crate) struct ObjectRejection {
     /// A stable word, as `causeway apply` has it.
     pub(crate) reason: String,
     /// What is wrong, and what to write instead.
     pub(crate) message: String,
 }
 
-impl Rejection {
+impl ObjectRejection {
     pub(crate) fn new(reason: &str, message: String) -> Self {
         Self { reason: reason.to_owned(), message }
     }
 }
 
 /// The document that `object` is about, whatever it says.
-pub(crate) fn document_id(source: &Source, object: &DynamicObject) -> DocumentId {
+pub(crate) fn document_id(source: &SourceKind, object: &DynamicObject) -> DocumentId {
     let (name, namespace) = (object.name_any(), object.namespace());
     let kind = match source.form {
-        Form::Document | Form::Service => source.kind,
-        Form::ServiceExport => "Export",
-        Form::GatewayRoute => "Route",
+        SourceForm::Document | SourceForm::Service => source.kind,
+        SourceForm::ServiceExport => "Export",
+        SourceForm::GatewayRoute => "Route",
     };
     let name = match (source.form, namespace) {
         (_, None) => name,
         // a Route may have the same name
-        (Form::GatewayRoute, Some(namespace)) => {
+        (SourceForm::GatewayRoute, Some(namespace)) => {
             let protocol = source.kind.trim_end_matches("Route").to_lowercase();
             format!("{}-{protocol}.{namespace}", label(&name))
         }
@@ -57,25 +57,28 @@ pub(crate) fn document_id(source: &Source, object: &DynamicObject) -> DocumentId
 
 /// The name of a route or rule as one DNS label with room for more: it may have dots, and 253 letters.
 pub(super) fn label(name: &str) -> Cow<'_, str> {
-    const LONGEST: usize = 58;
-    if name.len() <= LONGEST && !name.contains('.') {
+    const MAX_LENGTH: usize = 58;
+    if name.len() <= MAX_LENGTH && !name.contains('.') {
         return name.into();
     }
     let digest = Sha256::digest(name.as_bytes());
     let digest = data_encoding::HEXLOWER.encode(digest.get(..5).unwrap_or_default());
-    let start: String = name.chars().take(LONGEST - digest.len() - 1).collect();
+    let start: String = name.chars().take(MAX_LENGTH - digest.len() - 1).collect();
     format!("{}-{digest}", start.replace('.', "-")).into()
 }
 
 /// The `spec` of that document; nothing if the object is for somebody else.
-pub(crate) fn spec(source: &Source, object: &DynamicObject) -> Result<Option<Map<String, Value>>, Rejection> {
+pub(crate) fn spec(
+    source: &SourceKind,
+    object: &DynamicObject,
+) -> Result<Option<Map<String, Value>>, ObjectRejection> {
     let namespace = object.namespace().unwrap_or_default();
     let given = object.data.get("spec").and_then(Value::as_object).cloned().unwrap_or_default();
     match source.form {
-        Form::ServiceExport => Ok(Some(Map::from_iter([("to".to_owned(), json!(["*"]))]))),
-        Form::GatewayRoute => Ok(gateway_api::route(&given, &namespace)),
-        Form::Service => Ok(Some(given)),
-        Form::Document => own(source.kind, &object.name_any(), &namespace, given).map(Some),
+        SourceForm::ServiceExport => Ok(Some(Map::from_iter([("to".to_owned(), json!(["*"]))]))),
+        SourceForm::GatewayRoute => Ok(gateway_api::route(&given, &namespace)),
+        SourceForm::Service => Ok(Some(given)),
+        SourceForm::Document => causeway_spec(source.kind, &object.name_any(), &namespace, given).map(Some),
     }
 }
 
@@ -84,36 +87,36 @@ pub(crate) fn document(id: &DocumentId, spec: &Map<String, Value>) -> Value {
     json!({ "apiVersion": API_VERSION, "kind": id.kind, "metadata": { "name": id.name }, "spec": spec })
 }
 
-fn own(
+fn causeway_spec(
     kind: &str,
     name: &str,
     namespace: &str,
     mut spec: Map<String, Value>,
-) -> Result<Map<String, Value>, Rejection> {
+) -> Result<Map<String, Value>, ObjectRejection> {
     match kind {
         "AccessPolicy" => {
             if let Some(service) = spec.get_mut("service") {
-                complete(service, namespace, References::Own)?;
+                qualify_name(service, namespace, AllowedNamespaces::Own)?;
             }
         }
         "Route" => {
             for parent in items(spec.get_mut("parentRefs")) {
-                named(parent, namespace, References::Any)?;
-                keep_to_callers(parent, namespace)?;
+                qualify_reference(parent, namespace, AllowedNamespaces::Any)?;
+                restrict_to_own_callers(parent, namespace)?;
             }
             for rule in items(spec.get_mut("rules")) {
-                copies(rule, namespace)?;
+                qualify_mirrors(rule, namespace)?;
                 for backend in items(rule.get_mut("backendRefs")) {
-                    named(backend, namespace, References::Any)?;
-                    copies(backend, namespace)?;
+                    qualify_reference(backend, namespace, AllowedNamespaces::Any)?;
+                    qualify_mirrors(backend, namespace)?;
                 }
             }
         }
         // the Secret is read where the link is made
         "Link" => drop(spec.remove("invitation")),
-        "Attestor" if name == attestor::NAME || name == attestor::PROXIES => {
+        "Attestor" if name == attestor::POD_ATTESTOR || name == attestor::PROXY_ATTESTOR => {
             let message = format!("Causeway has an attestor {name} of its own: choose another name");
-            return Err(Rejection::new("name-reserved", message));
+            return Err(ObjectRejection::new("name-reserved", message));
         }
         _ => {}
     }
@@ -122,7 +125,7 @@ fn own(
 
 /// Which services an object may name.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum References {
+enum AllowedNamespaces {
     /// Those of its namespace.
     Own,
     /// All.
@@ -134,17 +137,17 @@ pub(super) fn items(list: Option<&mut Value>) -> impl Iterator<Item = &mut Value
 }
 
 /// Completes where the filters of `part` of a route send copies.
-fn copies(part: &mut Value, namespace: &str) -> Result<(), Rejection> {
+fn qualify_mirrors(part: &mut Value, namespace: &str) -> Result<(), ObjectRejection> {
     for filter in items(part.get_mut("filters")) {
         if let Some(backend) = filter.pointer_mut("/requestMirror/backendRef") {
-            named(backend, namespace, References::Any)?;
+            qualify_reference(backend, namespace, AllowedNamespaces::Any)?;
         }
     }
     Ok(())
 }
 
 /// A route for a service of another namespace is for the callers of its own one.
-fn keep_to_callers(parent: &mut Value, namespace: &str) -> Result<(), Rejection> {
+fn restrict_to_own_callers(parent: &mut Value, namespace: &str) -> Result<(), ObjectRejection> {
     let service = parent.get("name").and_then(Value::as_str).unwrap_or_default().to_owned();
     let is_own = service.split_once('.').is_none_or(|(_, its)| its == namespace);
     let Some(fields) = parent.as_object_mut().filter(|_| !is_own) else { return Ok(()) };
@@ -155,7 +158,7 @@ fn keep_to_callers(parent: &mut Value, namespace: &str) -> Result<(), Rejection>
             "{service} is in another namespace, so that a route in namespace {namespace} is for callers there, and not for those \
              in {other}: create it in {other}, or beside the service"
         );
-        return Err(Rejection::new("other-namespace", message));
+        return Err(ObjectRejection::new("other-namespace", message));
     }
     Ok(())
 }
@@ -165,22 +168,30 @@ pub(super) fn callers(namespace: &str) -> Value {
     json!([{ "namespace": namespace }])
 }
 
-fn named(reference: &mut Value, namespace: &str, which: References) -> Result<(), Rejection> {
-    reference.get_mut("name").map_or(Ok(()), |name| complete(name, namespace, which))
+fn qualify_reference(
+    reference: &mut Value,
+    namespace: &str,
+    which: AllowedNamespaces,
+) -> Result<(), ObjectRejection> {
+    reference.get_mut("name").map_or(Ok(()), |name| qualify_name(name, namespace, which))
 }
 
 /// Adds the namespace to the name of a service where it is left out. What is no text is left to the
 /// registry, which says so.
-fn complete(service: &mut Value, namespace: &str, which: References) -> Result<(), Rejection> {
+fn qualify_name(
+    service: &mut Value,
+    namespace: &str,
+    which: AllowedNamespaces,
+) -> Result<(), ObjectRejection> {
     let Some(name) = service.as_str() else { return Ok(()) };
     match name.split_once('.') {
         None => *service = format!("{name}.{namespace}").into(),
-        Some((_, other)) if other != namespace && which == References::Own => {
+        Some((_, other)) if other != namespace && which == AllowedNamespaces::Own => {
             let message = format!(
                 "{name} is in namespace {other}, and an object in namespace {namespace} can only speak for services there: \
                  create it in {other}"
             );
-            return Err(Rejection::new("other-namespace", message));
+            return Err(ObjectRejection::new("other-namespace", message));
         }
         Some(_) => {}
     }
@@ -200,8 +211,13 @@ pub(crate) mod tests {
         .unwrap()
     }
 
-    fn translated(kind: &str, namespace: Option<&str>, name: &str, spec: &Value) -> Result<Value, Rejection> {
-        let (source, object) = (Source::of(kind).unwrap(), object(kind, namespace, name, spec));
+    fn translated(
+        kind: &str,
+        namespace: Option<&str>,
+        name: &str,
+        spec: &Value,
+    ) -> Result<Value, ObjectRejection> {
+        let (source, object) = (SourceKind::of(kind).unwrap(), object(kind, namespace, name, spec));
         let document = document(&document_id(source, &object), &super::spec(source, &object)?.unwrap());
         assert_eq!(check_documents(std::slice::from_ref(&document)), [], "{document}");
         Ok(document)
@@ -264,7 +280,7 @@ pub(crate) mod tests {
         assert!(dotted.starts_with("a-b-") && dotted != label("a-b"), "{dotted}");
         assert!(label(&long).len() <= 58 && label(&long) != label(&long[2..]));
         let route = |kind: &str| {
-            document_id(Source::of(kind).unwrap(), &object(kind, Some("shop"), "a", &Value::Null)).name
+            document_id(SourceKind::of(kind).unwrap(), &object(kind, Some("shop"), "a", &Value::Null)).name
         };
         assert_eq!(
             [route("Route"), route("HTTPRoute"), route("GRPCRoute")],
@@ -282,8 +298,8 @@ pub(crate) mod tests {
         )
         .unwrap();
         assert_eq!((&link["metadata"]["name"], &link["spec"]), (&json!("iad"), &json!({ "paused": true })));
-        let own = translated("Attestor", None, "kubernetes", &json!({})).unwrap_err();
-        assert_eq!(own.reason, "name-reserved");
+        let causeway_spec = translated("Attestor", None, "kubernetes", &json!({})).unwrap_err();
+        assert_eq!(causeway_spec.reason, "name-reserved");
         let export = translated("ServiceExport", Some("shop"), "orders", &Value::Null).unwrap();
         assert_eq!(
             (&export["kind"], &export["metadata"]["name"], &export["spec"]),

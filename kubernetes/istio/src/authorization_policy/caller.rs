@@ -1,10 +1,10 @@
 //! Who calls, as `principals` and `namespaces` have it.
 
-use crate::Settings;
+use crate::IstioSettings;
 use std::collections::BTreeMap;
 
 /// The fields of a caller in an access policy.
-pub(super) type Caller = BTreeMap<&'static str, String>;
+pub(super) type CallerFields = BTreeMap<&'static str, String>;
 
 /// How many parts a principal has: `TRUST-DOMAIN/ns/NAMESPACE/sa/ACCOUNT`.
 const PARTS: usize = 5;
@@ -13,7 +13,7 @@ const PARTS: usize = 5;
 ///
 /// # Errors
 /// No access policy names them.
-pub(super) fn principal(principal: &str, settings: &Settings) -> Result<Caller, String> {
+pub(super) fn principal(principal: &str, settings: &IstioSettings) -> Result<CallerFields, String> {
     let mut parts: [Option<String>; PARTS] = Default::default();
     let (text, open) = match (principal.strip_suffix('*'), principal.strip_prefix('*')) {
         (Some(start), _) => (start, Some(true)),
@@ -47,25 +47,29 @@ pub(super) fn principal(principal: &str, settings: &Settings) -> Result<Caller, 
     }
     let cluster = settings.cluster.clone().filter(|_| domain.is_some());
     let fields = [("cluster", cluster), ("namespace", namespace), ("serviceAccount", account)];
-    let caller: Caller = fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    let caller: CallerFields = fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
     // whoever has an identity
-    Ok(if caller.is_empty() { Caller::from([("trustDomain", "*".to_owned())]) } else { caller })
+    Ok(if caller.is_empty() { CallerFields::from([("trustDomain", "*".to_owned())]) } else { caller })
 }
 
 /// The callers of `namespace`, which may begin or end with `*`.
-pub(super) fn of_namespace(namespace: &str, settings: &Settings) -> Result<Caller, String> {
+pub(super) fn namespace_caller(namespace: &str, settings: &IstioSettings) -> Result<CallerFields, String> {
     name("namespace", namespace, settings)
 }
 
 /// The callers of a service account: `ACCOUNT` in `namespace`, or `NAMESPACE/ACCOUNT`.
-pub(super) fn of_account(account: &str, namespace: &str, settings: &Settings) -> Result<Caller, String> {
+pub(super) fn account_caller(
+    account: &str,
+    namespace: &str,
+    settings: &IstioSettings,
+) -> Result<CallerFields, String> {
     let (namespace, account) = account.split_once('/').unwrap_or((namespace, account));
     let mut caller = name("namespace", namespace, settings)?;
     caller.extend(name("serviceAccount", account, settings)?);
     Ok(caller)
 }
 
-fn name(field: &'static str, pattern: &str, settings: &Settings) -> Result<Caller, String> {
+fn name(field: &'static str, pattern: &str, settings: &IstioSettings) -> Result<CallerFields, String> {
     let inner = pattern.strip_suffix('*').or_else(|| pattern.strip_prefix('*')).unwrap_or(pattern);
     if inner.contains('*') {
         return Err("write * only at the start or the end".to_owned());
@@ -78,7 +82,7 @@ fn name(field: &'static str, pattern: &str, settings: &Settings) -> Result<Calle
 ///
 /// # Errors
 /// They cannot be written as one pattern.
-pub(super) fn both(one: &Caller, other: &Caller) -> Result<Option<Caller>, String> {
+pub(super) fn intersect(one: &CallerFields, other: &CallerFields) -> Result<Option<CallerFields>, String> {
     let mut all = one.clone();
     for (field, value) in other {
         match all.get(field).map(String::as_str) {
@@ -97,7 +101,7 @@ pub(super) fn both(one: &Caller, other: &Caller) -> Result<Option<Caller>, Strin
 mod tests {
     use super::*;
 
-    fn shown(caller: Result<Caller, String>) -> String {
+    fn shown(caller: Result<CallerFields, String>) -> String {
         caller.map_or("-".to_owned(), |caller| {
             caller.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
         })
@@ -125,26 +129,26 @@ mod tests {
             ("", "-"),
         ];
         for (text, expected) in rows {
-            assert_eq!(shown(principal(text, &Settings::default())), expected, "{text}");
+            assert_eq!(shown(principal(text, &IstioSettings::default())), expected, "{text}");
         }
-        let settings = Settings { cluster: Some("phx".to_owned()), ..Settings::default() };
+        let settings = IstioSettings { cluster: Some("phx".to_owned()), ..IstioSettings::default() };
         assert_eq!(shown(principal("cluster.local/ns/shop/*", &settings)), "cluster=phx namespace=shop");
         assert_eq!(
-            shown(of_account("web", "shop", &settings)),
+            shown(account_caller("web", "shop", &settings)),
             "cluster=phx namespace=shop serviceAccount=web"
         );
         assert_eq!(
-            shown(of_account("bank/web", "shop", &Settings::default())),
+            shown(account_caller("bank/web", "shop", &IstioSettings::default())),
             "namespace=bank serviceAccount=web"
         );
     }
 
     #[test]
     fn callers_can_be_of_two_at_once() {
-        let caller = |text: &str| principal(text, &Settings::default()).unwrap();
+        let caller = |text: &str| principal(text, &IstioSettings::default()).unwrap();
         let (shop, web) = (caller("cluster.local/ns/shop/*"), caller("*/sa/web"));
-        assert_eq!(both(&shop, &web), Ok(Some(caller("cluster.local/ns/shop/sa/web"))));
-        assert_eq!(both(&shop, &caller("cluster.local/ns/bank/*")), Ok(None));
-        assert!(both(&shop, &caller("cluster.local/ns/s*")).is_err());
+        assert_eq!(intersect(&shop, &web), Ok(Some(caller("cluster.local/ns/shop/sa/web"))));
+        assert_eq!(intersect(&shop, &caller("cluster.local/ns/bank/*")), Ok(None));
+        assert!(intersect(&shop, &caller("cluster.local/ns/s*")).is_err());
     }
 }

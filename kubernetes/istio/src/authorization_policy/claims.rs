@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-pub(super) type Values = BTreeMap<String, Vec<String>>;
+pub(super) type RequiredValues = BTreeMap<String, Vec<String>>;
 
 /// Adds that `name` has one of `values`. Returns whether that can still be.
-pub(super) fn add(all: &mut Values, name: &str, values: &[&str]) -> bool {
+pub(super) fn add(all: &mut RequiredValues, name: &str, values: &[&str]) -> bool {
     let values: Vec<String> = values.iter().map(ToString::to_string).collect();
     let known = all.remove(name).unwrap_or_else(|| vec!["*".to_owned()]);
     let any = |values: &Vec<String>| values.iter().any(|value| value == "*");
@@ -22,7 +22,7 @@ pub(super) fn add(all: &mut Values, name: &str, values: &[&str]) -> bool {
 }
 
 /// Refuses patterns: an access policy compares whole values, and `*` stands for any.
-pub(super) fn whole(values: &[&str]) -> Result<(), &'static str> {
+pub(super) fn reject_patterns(values: &[&str]) -> Result<(), &'static str> {
     if values.iter().all(|value| *value == "*" || !(value.starts_with('*') || value.ends_with('*'))) {
         Ok(())
     } else {
@@ -34,9 +34,9 @@ pub(super) fn whole(values: &[&str]) -> Result<(), &'static str> {
 ///
 /// # Errors
 /// No access policy asks for them.
-pub(super) fn principal(principal: &str, issuers: &[&str]) -> Result<Values, String> {
+pub(super) fn principal(principal: &str, issuers: &[&str]) -> Result<RequiredValues, String> {
     let claims = |issuer: &str, subject: &str| {
-        Values::from([
+        RequiredValues::from([
             ("iss".to_owned(), vec![issuer.to_owned()]),
             ("sub".to_owned(), vec![subject.to_owned()]),
         ])
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn values_of_one_name_hold_together() {
-        let mut all = Values::new();
+        let mut all = RequiredValues::new();
         assert!(
             add(&mut all, "iss", &["*"]) && add(&mut all, "iss", &["a", "b"]) && add(&mut all, "iss", &["*"])
         );

@@ -1,45 +1,49 @@
 //! RequestAuthentications: whose tokens of end users count.
 
-use super::target::{Target, target};
-use crate::World;
-use crate::fields::Fields;
-use crate::finding::{Finding, Findings};
-use crate::object::Object;
+use super::target::{IstioPolicyTarget, target};
+use crate::ConversionContext;
+use crate::fields::UnreadFields;
+use crate::finding::{ConversionFinding, ObjectFindings};
+use crate::object::ManifestObject;
 use serde_json::{Map, Value, json};
 
 /// An issuer, and the services where its tokens count.
-pub(super) struct Issuer<'a> {
-    object: &'a Object<'a>,
-    target: Target,
+pub(super) struct IstioIssuer<'a> {
+    object: &'a ManifestObject<'a>,
+    target: IstioPolicyTarget,
     pub(super) name: String,
     /// An item of `jwt` of an access policy.
     pub(super) value: Value,
 }
 
-impl Issuer<'_> {
+impl IstioIssuer<'_> {
     /// Whether its tokens count in all of `target`.
-    pub(super) fn counts_in(&self, target: &Target) -> bool {
+    pub(super) fn applies_to(&self, target: &IstioPolicyTarget) -> bool {
         match target {
-            Target::Services(services) => services.iter().all(|service| self.target.has(service)),
-            Target::Namespace(_) => self.target == *target || self.target == Target::Mesh,
-            Target::Mesh | Target::Unclear(_) => false,
+            IstioPolicyTarget::Services(services) => {
+                services.iter().all(|service| self.target.covers(service))
+            }
+            IstioPolicyTarget::Namespace(_) => {
+                self.target == *target || self.target == IstioPolicyTarget::Mesh
+            }
+            IstioPolicyTarget::Mesh | IstioPolicyTarget::Unclear(_) => false,
         }
     }
 }
 
 /// The issuers that RequestAuthentications among `objects` have.
 pub(super) fn issuers<'a>(
-    objects: &'a [Object<'a>],
-    world: &World<'_>,
-    findings: &mut Vec<Finding>,
-) -> Vec<Issuer<'a>> {
+    objects: &'a [ManifestObject<'a>],
+    context: &ConversionContext<'_>,
+    findings: &mut Vec<ConversionFinding>,
+) -> Vec<IstioIssuer<'a>> {
     let mut all = Vec::new();
     for object in objects.iter().filter(|object| object.is("security.istio.io", "RequestAuthentication")) {
-        let mut found = Findings::of(object);
-        let target = target(object, world, &mut found);
-        let mut spec = Fields::new(object.spec(), "spec", &mut found);
+        let mut found = ObjectFindings::of(object);
+        let target = target(object, context, &mut found);
+        let mut spec = UnreadFields::new(object.spec(), "spec", &mut found);
         for (path, rule) in spec.items("jwtRules", &mut found) {
-            let mut fields = Fields::new(rule, &path, &mut found);
+            let mut fields = UnreadFields::new(rule, &path, &mut found);
             let mut value = Map::new();
             for name in ["issuer", "audiences", "jwksUri", "jwks"] {
                 value.extend(fields.take(name).map(|given| (name.to_owned(), given.clone())));
@@ -52,13 +56,13 @@ pub(super) fn issuers<'a>(
                 );
             }
             for (name, path, value) in fields.rest() {
-                let instead = "tokens are read from Authorization: Bearer, and passed on to the application";
+                let advice = "tokens are read from Authorization: Bearer, and passed on to the application";
                 if name != "forwardOriginalToken" || *value != true {
-                    found.leave_out(&path, value, instead);
+                    found.leave_out(&path, value, advice);
                 }
             }
             let name = value.get("issuer").and_then(Value::as_str).unwrap_or_default().to_owned();
-            all.push(Issuer { object, target: target.clone(), name, value: Value::Object(value) });
+            all.push(IstioIssuer { object, target: target.clone(), name, value: Value::Object(value) });
         }
         findings.extend(found.list);
     }
@@ -66,13 +70,16 @@ pub(super) fn issuers<'a>(
 }
 
 /// What is to be said of issuers that no policy asks for.
-pub(super) fn unused(issuers: &[Issuer<'_>], is_used: impl Fn(&Value) -> bool) -> Vec<Finding> {
+pub(super) fn unused(
+    issuers: &[IstioIssuer<'_>],
+    is_used: impl Fn(&Value) -> bool,
+) -> Vec<ConversionFinding> {
     let mut list = Vec::new();
     for issuer in issuers.iter().filter(|issuer| !is_used(&issuer.value)) {
-        let instead = "no AuthorizationPolicy here asks for its tokens: to refuse invalid ones, write an AccessPolicy with `jwt` and a rule that \
+        let advice = "no AuthorizationPolicy here asks for its tokens: to refuse invalid ones, write an AccessPolicy with `jwt` and a rule that \
                        allows everybody";
-        let mut found = Findings::of(issuer.object);
-        found.refuse("spec.jwtRules", &json!(issuer.name), instead);
+        let mut found = ObjectFindings::of(issuer.object);
+        found.refuse("spec.jwtRules", &json!(issuer.name), advice);
         list.append(&mut found.list);
     }
     list

@@ -1,46 +1,52 @@
 //! A rule of an AuthorizationPolicy as rules of an access policy.
 
-use super::caller::{Caller, both, of_account, of_namespace, principal};
-use super::claims::{self, Values, claim_name, whole};
-use super::operation::{Operation, operation, service_ports};
-use super::{NO_NEGATION, Scope};
-use crate::fields::Fields;
-use crate::finding::Findings;
+use super::caller::{CallerFields, account_caller, intersect, namespace_caller, principal};
+use super::claims::{self, RequiredValues, claim_name, reject_patterns};
+use super::operation::{IstioOperation, operation, service_ports};
+use super::{NO_NEGATION, RuleContext};
+use crate::fields::UnreadFields;
+use crate::finding::ObjectFindings;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
 /// Why a source is refused that names nobody.
-const NOBODY: &str = "say who: principals, namespaces or requestPrincipals";
+const EMPTY_SOURCE: &str = "say who: principals, namespaces or requestPrincipals";
 
 /// Some callers: those of any of `callers`, or everybody, with a token that has `claims`.
 #[derive(Clone, Debug, Default)]
-struct Source {
-    callers: Option<Vec<Caller>>,
-    claims: Values,
+struct IstioSource {
+    callers: Option<Vec<CallerFields>>,
+    claims: RequiredValues,
 }
 
 /// A rule while its conditions are read.
-struct Parts {
-    sources: Vec<Source>,
-    operations: Vec<Operation>,
-    headers: Values,
+struct AccessRuleBuilder {
+    sources: Vec<IstioSource>,
+    operations: Vec<IstioOperation>,
+    headers: RequiredValues,
 }
 
 /// The rules that the one at `path` becomes; none if it is for no request.
-pub(super) fn rules(value: &Value, path: &str, scope: &Scope<'_>, findings: &mut Findings<'_>) -> Vec<Value> {
-    let mut fields = Fields::new(value, path, findings);
+pub(super) fn rules(
+    value: &Value,
+    path: &str,
+    scope: &RuleContext<'_>,
+    findings: &mut ObjectFindings<'_>,
+) -> Vec<Value> {
+    let mut fields = UnreadFields::new(value, path, findings);
     let (from, to, when) =
         (fields.items("from", findings), fields.items("to", findings), fields.items("when", findings));
     fields.refuse_rest("there is no such field", findings);
-    let mut parts = Parts { sources: Vec::new(), operations: Vec::new(), headers: Values::new() };
+    let mut parts =
+        AccessRuleBuilder { sources: Vec::new(), operations: Vec::new(), headers: RequiredValues::new() };
     if from.is_empty() {
-        parts.sources.push(Source::default());
+        parts.sources.push(IstioSource::default());
     }
     for (path, item) in from {
         parts.sources.extend(source(item, &path, scope, findings));
     }
     if to.is_empty() {
-        parts.operations.push(Operation::default());
+        parts.operations.push(IstioOperation::default());
     }
     for (path, item) in to {
         parts.operations.extend(operation(item, &path, scope, findings));
@@ -52,45 +58,55 @@ pub(super) fn rules(value: &Value, path: &str, scope: &Scope<'_>, findings: &mut
 }
 
 /// The callers that an item of `from` stands for, apart by the claims that they need.
-fn source(value: &Value, path: &str, scope: &Scope<'_>, findings: &mut Findings<'_>) -> Vec<Source> {
-    let mut item = Fields::new(value, path, findings);
+fn source(
+    value: &Value,
+    path: &str,
+    scope: &RuleContext<'_>,
+    findings: &mut ObjectFindings<'_>,
+) -> Vec<IstioSource> {
+    let mut item = UnreadFields::new(value, path, findings);
     let fields = item.fields("source", findings);
     item.refuse_rest("there is no such field", findings);
     let Some(mut fields) = fields else {
-        findings.refuse(path, value, NOBODY);
+        findings.refuse(path, value, EMPTY_SOURCE);
         return Vec::new();
     };
-    let (mut sources, mut named) = (vec![Source::default()], false);
+    let (mut sources, mut named) = (vec![IstioSource::default()], false);
     for name in ["principals", "namespaces", "serviceAccounts", "requestPrincipals"] {
-        let path = fields.at(name);
+        let path = fields.path_of(name);
         if let Some(values) = fields.texts(name, findings) {
             named = true;
-            sources = narrow(&sources, name, &values, scope).unwrap_or_else(|instead| {
-                findings.refuse(&path, &json!(values), instead);
+            sources = narrow(&sources, name, &values, scope).unwrap_or_else(|advice| {
+                findings.refuse(&path, &json!(values), advice);
                 Vec::new()
             });
         }
     }
     for (name, path, value) in fields.rest() {
         let address = name.to_ascii_lowercase().contains("ipblocks");
-        let instead = if address {
+        let advice = if address {
             "access policies know callers by identity, not by address: name them by principals or namespaces"
         } else {
             NO_NEGATION
         };
-        findings.refuse(&path, value, instead);
+        findings.refuse(&path, value, advice);
     }
     if !named && !findings.is_refused() {
-        findings.refuse(path, value, NOBODY);
+        findings.refuse(path, value, EMPTY_SOURCE);
     }
     sources
 }
 
 /// Those of `sources` that have one of `values` as what Istio calls `name`.
-fn narrow(sources: &[Source], name: &str, values: &[&str], scope: &Scope<'_>) -> Result<Vec<Source>, String> {
+fn narrow(
+    sources: &[IstioSource],
+    name: &str,
+    values: &[&str],
+    scope: &RuleContext<'_>,
+) -> Result<Vec<IstioSource>, String> {
     let settings = &scope.settings;
     if name == "requestPrincipals" {
-        let mut found: Vec<Source> = Vec::new();
+        let mut found: Vec<IstioSource> = Vec::new();
         for value in values {
             let wanted = claims::principal(value, scope.issuers)?;
             for source in sources {
@@ -107,43 +123,50 @@ fn narrow(sources: &[Source], name: &str, values: &[&str], scope: &Scope<'_>) ->
     }
     let read = |value: &&str| match name {
         "principals" => principal(value, settings),
-        "namespaces" => of_namespace(value, settings),
-        _ => of_account(value, scope.namespace, settings),
+        "namespaces" => namespace_caller(value, settings),
+        _ => account_caller(value, scope.namespace, settings),
     };
-    let wanted: Vec<Caller> = values.iter().map(read).collect::<Result<_, _>>()?;
+    let wanted: Vec<CallerFields> = values.iter().map(read).collect::<Result<_, _>>()?;
     let mut found = Vec::new();
     for source in sources {
         let callers = match &source.callers {
             None => wanted.clone(),
             Some(known) => {
-                let pairs = known.iter().flat_map(|one| wanted.iter().map(move |other| both(one, other)));
+                let pairs =
+                    known.iter().flat_map(|one| wanted.iter().map(move |other| intersect(one, other)));
                 pairs.filter_map(Result::transpose).collect::<Result<_, _>>()?
             }
         };
         if !callers.is_empty() {
-            found.push(Source { callers: Some(callers), claims: source.claims.clone() });
+            found.push(IstioSource { callers: Some(callers), claims: source.claims.clone() });
         }
     }
     Ok(found)
 }
 
-impl Parts {
+impl AccessRuleBuilder {
     /// Adds a condition of `when`.
-    fn restrict(&mut self, value: &Value, path: &str, scope: &Scope<'_>, findings: &mut Findings<'_>) {
-        let mut fields = Fields::new(value, path, findings);
+    fn restrict(
+        &mut self,
+        value: &Value,
+        path: &str,
+        scope: &RuleContext<'_>,
+        findings: &mut ObjectFindings<'_>,
+    ) {
+        let mut fields = UnreadFields::new(value, path, findings);
         let key = fields.text("key", findings).unwrap_or_default();
-        let (path, values) = (fields.at("values"), fields.texts("values", findings));
+        let (path, values) = (fields.path_of("values"), fields.texts("values", findings));
         fields.refuse_rest(NO_NEGATION, findings);
         let Some(values) = values else {
             findings.refuse(&path, value, "say which values are meant");
             return;
         };
-        if let Err(instead) = self.add(key, &values, scope) {
-            findings.refuse(&path, &json!({ key: values }), instead);
+        if let Err(advice) = self.add(key, &values, scope) {
+            findings.refuse(&path, &json!({ key: values }), advice);
         }
     }
 
-    fn add(&mut self, key: &str, values: &[&str], scope: &Scope<'_>) -> Result<(), String> {
+    fn add(&mut self, key: &str, values: &[&str], scope: &RuleContext<'_>) -> Result<(), String> {
         let source = match key {
             "source.principal" => Some("principals"),
             "source.namespace" => Some("namespaces"),
@@ -161,7 +184,7 @@ impl Parts {
             return Ok(());
         }
         if let Some(header) = key.strip_prefix("request.headers[").and_then(|rest| rest.strip_suffix(']')) {
-            whole(values)?;
+            reject_patterns(values)?;
             if !claims::add(&mut self.headers, &header.to_ascii_lowercase(), values) {
                 self.sources.clear();
             }
@@ -174,23 +197,23 @@ impl Parts {
         };
         let claim = claim
             .ok_or("access policies cannot ask for this: leave the condition out if the rest is enough")?;
-        whole(values)?;
+        reject_patterns(values)?;
         self.sources.retain_mut(|source| claims::add(&mut source.claims, &claim, values));
         Ok(())
     }
 
-    fn finish(self, scope: &Scope<'_>) -> Vec<Value> {
+    fn finish(self, scope: &RuleContext<'_>) -> Vec<Value> {
         if self.operations.is_empty() {
             return Vec::new();
         }
-        let to: Option<Vec<Value>> = self.operations.iter().map(Operation::to_json).collect();
+        let to: Option<Vec<Value>> = self.operations.iter().map(IstioOperation::to_json).collect();
         // one rule for all callers that need the same claims
-        let mut by_claims: BTreeMap<Values, Option<Vec<Caller>>> = BTreeMap::new();
-        for Source { callers, claims } in self.sources {
+        let mut by_claims: BTreeMap<RequiredValues, Option<Vec<CallerFields>>> = BTreeMap::new();
+        for IstioSource { callers, claims } in self.sources {
             let known = by_claims.entry(claims).or_insert_with(|| Some(Vec::new()));
             *known = known.take().zip(callers).map(|(known, callers)| [known, callers].concat());
         }
-        let rule = |(claims, callers): (Values, Option<Vec<Caller>>)| {
+        let rule = |(claims, callers): (RequiredValues, Option<Vec<CallerFields>>)| {
             let mut rule = Map::from_iter([("action".to_owned(), scope.action().into())]);
             rule.extend(callers.map(|callers| ("from".to_owned(), json!(callers))));
             rule.extend(to.clone().map(|to| ("to".to_owned(), to.into())));

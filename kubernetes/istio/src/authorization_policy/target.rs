@@ -1,16 +1,16 @@
 //! Which services a policy is for. Istio selects pods, and access policies name services.
 
-use crate::World;
-use crate::fields::Fields;
-use crate::finding::Findings;
-use crate::inventory::{Inventory, Labels, Share};
-use crate::object::Object;
+use crate::ConversionContext;
+use crate::fields::UnreadFields;
+use crate::finding::ObjectFindings;
+use crate::inventory::{LabelCoverage, LabelMap, ManifestInventory};
+use crate::object::ManifestObject;
 use causeway_model::ServiceName;
 use serde_json::{Value, json};
 
 /// The services that a policy is for.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Target {
+pub(super) enum IstioPolicyTarget {
     /// Those of every namespace.
     Mesh,
     /// Those of one namespace, now and later.
@@ -20,9 +20,9 @@ pub(super) enum Target {
     Unclear(Option<String>),
 }
 
-impl Target {
+impl IstioPolicyTarget {
     /// Whether it may have services of `namespace`.
-    pub(super) fn touches(&self, namespace: &str) -> bool {
+    pub(super) fn may_cover_namespace(&self, namespace: &str) -> bool {
         match self {
             Self::Mesh | Self::Unclear(None) => true,
             Self::Namespace(own) | Self::Unclear(Some(own)) => own == namespace,
@@ -33,7 +33,7 @@ impl Target {
     }
 
     /// Whether it has `service`; not if that is unclear.
-    pub(super) fn has(&self, service: &ServiceName) -> bool {
+    pub(super) fn covers(&self, service: &ServiceName) -> bool {
         match self {
             Self::Mesh => true,
             Self::Namespace(own) => own == service.namespace().as_str(),
@@ -43,16 +43,16 @@ impl Target {
     }
 
     /// Whether some service may be in both.
-    pub(super) fn meets(&self, other: &Self) -> bool {
+    pub(super) fn may_overlap(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Services(services), Self::Services(others)) => {
                 services.iter().any(|service| others.contains(service))
             }
             (Self::Namespace(namespace), other) | (other, Self::Namespace(namespace)) => {
-                other.touches(namespace)
+                other.may_cover_namespace(namespace)
             }
             (Self::Services(services), other) | (other, Self::Services(services)) => {
-                services.iter().any(|service| other.touches(service.namespace().as_str()))
+                services.iter().any(|service| other.may_cover_namespace(service.namespace().as_str()))
             }
             (Self::Mesh | Self::Unclear(_), _) => true,
         }
@@ -60,9 +60,13 @@ impl Target {
 }
 
 /// What `object` is for. Why that is unclear is told to `findings`.
-pub(super) fn target(object: &Object<'_>, world: &World<'_>, findings: &mut Findings<'_>) -> Target {
+pub(super) fn target(
+    object: &ManifestObject<'_>,
+    context: &ConversionContext<'_>,
+    findings: &mut ObjectFindings<'_>,
+) -> IstioPolicyTarget {
     let spec = object.spec();
-    let root = object.namespace == world.settings.root_namespace;
+    let root = object.namespace == context.settings.root_namespace;
     if let Some((path, targets)) = ["targetRefs", "targetRef"].iter().find_map(|name| {
         let targets = spec.get(*name).filter(|targets| !targets.is_null() && **targets != json!([]))?;
         Some((*name, targets))
@@ -76,47 +80,51 @@ pub(super) fn target(object: &Object<'_>, world: &World<'_>, findings: &mut Find
             format!("{name}.{}", object.namespace).parse().ok()
         };
         return match list.iter().map(service).collect::<Option<Vec<ServiceName>>>() {
-            Some(services) => Target::Services(services),
+            Some(services) => IstioPolicyTarget::Services(services),
             None => {
-                let instead = "access policies are for services: keep this one for your gateway";
-                findings.refuse(&format!("spec.{path}"), targets, instead);
-                Target::Unclear(Some(object.namespace.to_owned()))
+                let advice = "access policies are for services: keep this one for your gateway";
+                findings.refuse(&format!("spec.{path}"), targets, advice);
+                IstioPolicyTarget::Unclear(Some(object.namespace.to_owned()))
             }
         };
     }
     if let Some(selector) = spec.get("selector") {
-        let mut fields = Fields::new(selector, "spec.selector", findings);
+        let mut fields = UnreadFields::new(selector, "spec.selector", findings);
         fields.fields("matchLabels", findings);
         fields.refuse_rest("write the labels as matchLabels", findings);
     }
     let labels =
         spec.pointer("/selector/matchLabels").and_then(Value::as_object).filter(|labels| !labels.is_empty());
     let Some(labels) = labels else {
-        return if root { Target::Mesh } else { Target::Namespace(object.namespace.to_owned()) };
+        return if root {
+            IstioPolicyTarget::Mesh
+        } else {
+            IstioPolicyTarget::Namespace(object.namespace.to_owned())
+        };
     };
     let namespace = (!root).then(|| object.namespace.to_owned());
-    match selected(&world.inventory, labels, namespace.as_deref()) {
-        Ok(services) => Target::Services(services),
-        Err(instead) => {
-            findings.refuse("spec.selector.matchLabels", &json!(labels), instead);
-            Target::Unclear(namespace)
+    match selected_services(&context.inventory, labels, namespace.as_deref()) {
+        Ok(services) => IstioPolicyTarget::Services(services),
+        Err(advice) => {
+            findings.refuse("spec.selector.matchLabels", &json!(labels), advice);
+            IstioPolicyTarget::Unclear(namespace)
         }
     }
 }
 
 /// The Services of `namespace`, or of all, whose pods have `labels`.
-pub(super) fn selected(
-    inventory: &Inventory<'_>,
-    labels: &Labels,
+pub(super) fn selected_services(
+    inventory: &ManifestInventory<'_>,
+    labels: &LabelMap,
     namespace: Option<&str>,
 ) -> Result<Vec<ServiceName>, String> {
     let is_in = |name: &ServiceName| namespace.is_none_or(|namespace| name.namespace().as_str() == namespace);
     let mut found = Vec::new();
     for (name, service) in inventory.services.iter().filter(|(name, _)| is_in(name)) {
-        match inventory.share(name, service, labels) {
-            Share::All => found.push(name.clone()),
-            Share::None => {}
-            Share::Unclear => {
+        match inventory.coverage(name, service, labels) {
+            LabelCoverage::All => found.push(name.clone()),
+            LabelCoverage::None => {}
+            LabelCoverage::Unclear => {
                 return Err(format!(
                     "access policies are for Services, and it is not known whether all pods of {name} have these labels: add their Deployments to \
                      the files, or write the policy yourself if only some have them"
@@ -139,22 +147,30 @@ mod tests {
 
     #[test]
     fn targets_meet_where_a_service_can_be_in_both() {
-        let services =
-            |names: &[&str]| Target::Services(names.iter().map(|name| name.parse().unwrap()).collect());
-        let (shop, bank) = (Target::Namespace("shop".to_owned()), Target::Namespace("bank".to_owned()));
+        let services = |names: &[&str]| {
+            IstioPolicyTarget::Services(names.iter().map(|name| name.parse().unwrap()).collect())
+        };
+        let (shop, bank) = (
+            IstioPolicyTarget::Namespace("shop".to_owned()),
+            IstioPolicyTarget::Namespace("bank".to_owned()),
+        );
         let rows = [
             (shop.clone(), bank.clone(), false),
             (shop.clone(), services(&["a.shop"]), true),
             (bank.clone(), services(&["a.shop"]), false),
             (services(&["a.shop", "b.shop"]), services(&["b.shop"]), true),
             (services(&["a.shop"]), services(&["b.shop"]), false),
-            (Target::Mesh, services(&["b.shop"]), true),
-            (Target::Unclear(Some("shop".to_owned())), services(&["b.shop"]), true),
-            (Target::Unclear(Some("shop".to_owned())), bank, false),
-            (Target::Unclear(None), shop, true),
+            (IstioPolicyTarget::Mesh, services(&["b.shop"]), true),
+            (IstioPolicyTarget::Unclear(Some("shop".to_owned())), services(&["b.shop"]), true),
+            (IstioPolicyTarget::Unclear(Some("shop".to_owned())), bank, false),
+            (IstioPolicyTarget::Unclear(None), shop, true),
         ];
         for (one, other, expected) in rows {
-            assert_eq!((one.meets(&other), other.meets(&one)), (expected, expected), "{one:?} {other:?}");
+            assert_eq!(
+                (one.may_overlap(&other), other.may_overlap(&one)),
+                (expected, expected),
+                "{one:?} {other:?}"
+            );
         }
     }
 }

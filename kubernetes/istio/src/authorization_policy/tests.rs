@@ -1,7 +1,7 @@
 //! AuthorizationPolicies and the access policies that they become.
 
-use crate::finding::Effect;
-use crate::{Conversion, Settings, convert};
+use crate::finding::FindingEffect;
+use crate::{Conversion, IstioSettings, convert};
 use serde_json::{Value, json};
 
 fn policy(name: &str, spec: &Value) -> Value {
@@ -25,13 +25,14 @@ fn of(name: &str, mut spec: Value) -> Value {
 
 fn converted(manifests: &[Value]) -> Conversion {
     let services = [service("orders", 8080), service("pay", 80)];
-    convert(&[manifests, &services].concat(), &Settings::default())
+    convert(&[manifests, &services].concat(), &IstioSettings::default())
 }
 
 /// Each document as its name, its service and its rules.
 fn shown(conversion: &Conversion) -> Vec<Value> {
-    let show =
-        |document: &crate::Document| json!([document.name, document.spec["service"], document.spec["rules"]]);
+    let show = |document: &crate::ConvertedDocument| {
+        json!([document.name, document.spec["service"], document.spec["rules"]])
+    };
     conversion.documents.iter().map(show).collect()
 }
 
@@ -51,7 +52,7 @@ fn an_empty_policy_allows_nothing_and_an_empty_rule_everything() {
         [allow(json!([{ "action": "allow" }]))]
     );
     let denies_nobody = converted(&[policy("a", &json!({ "action": "DENY" }))]);
-    assert_eq!((denies_nobody.documents.len(), denies_nobody.findings[0].effect), (0, Effect::Note));
+    assert_eq!((denies_nobody.documents.len(), denies_nobody.findings[0].effect), (0, FindingEffect::Note));
 }
 
 #[test]
@@ -92,9 +93,9 @@ fn a_prefix_of_letters_is_allowed_less_and_never_denied_less() {
     let spec = |action: &str| json!({ "action": action, "rules": [{ "to": [{ "operation": { "paths": ["/info*"] } }] }] });
     let allowed = converted(&[policy("a", &spec("ALLOW"))]);
     assert_eq!(allowed.documents[0].spec["rules"][0]["to"], json!([{ "paths": ["/info", "/info/*"] }]));
-    assert_eq!(allowed.findings[0].effect, Effect::LeftOut);
+    assert_eq!(allowed.findings[0].effect, FindingEffect::LeftOut);
     let denied = converted(&[policy("a", &spec("DENY"))]);
-    assert_eq!((denied.documents.len(), denied.findings[0].effect), (0, Effect::Refused));
+    assert_eq!((denied.documents.len(), denied.findings[0].effect), (0, FindingEffect::Refused));
 }
 
 #[test]
@@ -136,7 +137,7 @@ fn denying_all_but_some_is_allowing_those() {
     // the two together would allow what is allowed by either
     let both = converted(&[policy("d", &deny), policy("a", &json!({ "rules": [{}] }))]);
     assert_eq!(shown(&both), [json!(["a", "*.shop", [{ "action": "allow" }]])]);
-    assert_eq!(both.findings[0].effect, Effect::Refused);
+    assert_eq!(both.findings[0].effect, FindingEffect::Refused);
 }
 
 #[test]
@@ -187,7 +188,7 @@ fn what_no_access_policy_can_say_is_refused_as_a_whole() {
     for (rule, path) in rows {
         let conversion = converted(&[policy("a", &json!({ "rules": [good, rule] }))]);
         assert_eq!(conversion.documents, [], "{rule}");
-        let refused = conversion.findings.iter().find(|finding| finding.effect == Effect::Refused);
+        let refused = conversion.findings.iter().find(|finding| finding.effect == FindingEffect::Refused);
         assert_eq!(
             refused.map(|finding| finding.path.clone()),
             Some(format!("spec.rules[1].{path}")),
@@ -198,7 +199,7 @@ fn what_no_access_policy_can_say_is_refused_as_a_whole() {
         let conversion = converted(&[policy("a", &spec)]);
         assert_eq!(
             (conversion.documents.len(), conversion.findings[0].effect),
-            (0, Effect::Refused),
+            (0, FindingEffect::Refused),
             "{spec}"
         );
     }
@@ -212,7 +213,7 @@ fn policies_of_the_root_namespace_are_for_all() {
     let conversion = converted(&[all, policy("d", &deny)]);
     // nobody is allowed, so that the other one allows nobody either
     assert_eq!(shown(&conversion), [json!(["d", "*.shop", [{ "action": "deny" }]])]);
-    assert_eq!(conversion.findings[0].effect, Effect::Refused);
+    assert_eq!(conversion.findings[0].effect, FindingEffect::Refused);
 }
 
 #[test]
@@ -220,7 +221,7 @@ fn a_cluster_is_only_that_of_callers_who_are_allowed() {
     let rules = json!([{ "from": [{ "source": { "namespaces": ["web"] } }] }]);
     let policies =
         [policy("a", &json!({ "rules": rules })), policy("d", &json!({ "action": "DENY", "rules": rules }))];
-    let settings = Settings { cluster: Some("phx".to_owned()), ..Settings::default() };
+    let settings = IstioSettings { cluster: Some("phx".to_owned()), ..IstioSettings::default() };
     let documents = convert(&policies, &settings).documents;
     let from: Vec<&Value> = documents.iter().map(|document| &document.spec["rules"][0]["from"]).collect();
     assert_eq!(from, [&json!([{ "cluster": "phx", "namespace": "web" }]), &json!([{ "namespace": "web" }])]);

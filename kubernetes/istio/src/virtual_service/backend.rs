@@ -1,44 +1,44 @@
 //! Where requests and connections go: `route` of a rule.
 
-use super::filters::of_backend;
-use crate::World;
-use crate::destination_rule::Policy;
-use crate::fields::Fields;
-use crate::finding::Findings;
+use super::filters::backend_filters;
+use crate::ConversionContext;
+use crate::destination_rule::TrafficPolicy;
+use crate::fields::UnreadFields;
+use crate::finding::ObjectFindings;
 use causeway_model::ServiceName;
 use serde_json::{Map, Value, json};
 
 /// Where a rule leads.
 #[derive(Default)]
-pub(super) struct Backends {
+pub(super) struct ConvertedBackends {
     /// The items of `backendRefs`.
     pub(super) refs: Vec<Value>,
     /// What DestinationRules say of them.
-    pub(super) policy: Policy,
+    pub(super) policy: TrafficPolicy,
     /// What is done to headers on the way to the only one.
     pub(super) headers: Option<(String, Value)>,
 }
 
 /// Reads the list `route`.
 pub(super) fn backends(
-    fields: &mut Fields<'_>,
-    (namespace, world): (&str, &World<'_>),
-    findings: &mut Findings<'_>,
-) -> Backends {
-    let (path, items) = (fields.at("route"), fields.items("route", findings));
+    fields: &mut UnreadFields<'_>,
+    (namespace, context): (&str, &ConversionContext<'_>),
+    findings: &mut ObjectFindings<'_>,
+) -> ConvertedBackends {
+    let (path, items) = (fields.path_of("route"), fields.items("route", findings));
     let alone = items.len() == 1;
-    let (mut backends, mut policies) = (Backends::default(), Vec::new());
+    let (mut backends, mut policies) = (ConvertedBackends::default(), Vec::new());
     for (path, item) in items {
-        let mut item = Fields::new(item, &path, findings);
+        let mut item = UnreadFields::new(item, &path, findings);
         let weight = item.number("weight", findings);
-        let (headers, changes) = (item.at("headers"), item.take("headers"));
+        let (headers, changes) = (item.path_of("headers"), item.take("headers"));
         let destination = item.take("destination").unwrap_or(&Value::Null);
         if let Some((mut backend, policy)) =
-            backend(destination, &item.at("destination"), (namespace, world), findings)
+            backend(destination, &item.path_of("destination"), (namespace, context), findings)
         {
             if !alone {
                 backend.insert("weight".to_owned(), weight.unwrap_or_default().into());
-                let filters = changes.map(|value| of_backend(value, &headers, findings));
+                let filters = changes.map(|value| backend_filters(value, &headers, findings));
                 backend.extend(
                     filters
                         .filter(|filters| !filters.is_empty())
@@ -57,9 +57,9 @@ pub(super) fn backends(
     if policies.iter().all(|other| *other == policy) {
         backends.policy = policy;
     } else {
-        let instead = "the DestinationRules of these services differ, and a rule has one circuitBreaker and sessionAffinity for all: add them \
+        let advice = "the DestinationRules of these services differ, and a rule has one circuitBreaker and sessionAffinity for all: add them \
                        to the rule yourself";
-        findings.leave_out(&path, &json!(policies), instead);
+        findings.leave_out(&path, &json!(policies), advice);
     }
     backends
 }
@@ -68,15 +68,15 @@ pub(super) fn backends(
 pub(super) fn backend(
     value: &Value,
     path: &str,
-    (namespace, world): (&str, &World<'_>),
-    findings: &mut Findings<'_>,
-) -> Option<(Map<String, Value>, Policy)> {
-    let mut fields = Fields::new(value, path, findings);
+    (namespace, context): (&str, &ConversionContext<'_>),
+    findings: &mut ObjectFindings<'_>,
+) -> Option<(Map<String, Value>, TrafficPolicy)> {
+    let mut fields = UnreadFields::new(value, path, findings);
     let host = fields.text("host", findings).unwrap_or_default();
     let subset = fields.text("subset", findings);
     let port = fields.fields("port", findings).and_then(|mut port| port.number("number", findings));
     fields.refuse_rest("there is no such field", findings);
-    let Some(service) = world.inventory.named(host, namespace) else {
+    let Some(service) = context.inventory.resolve_host(host, namespace) else {
         findings.refuse(
             &format!("{path}.host"),
             &Value::from(host),
@@ -85,32 +85,36 @@ pub(super) fn backend(
         return None;
     };
     let name = match subset {
-        Some(subset) => of_subset(&service, subset, world).map_err(|instead| {
-            findings.refuse(&format!("{path}.subset"), &Value::from(subset), instead);
+        Some(subset) => subset_service(&service, subset, context).map_err(|advice| {
+            findings.refuse(&format!("{path}.subset"), &Value::from(subset), advice);
         }),
         None => Ok(service.clone()),
     };
     let mut backend = Map::from_iter([("name".to_owned(), json!(name.ok()?))]);
     backend.extend(port.map(|port| ("port".to_owned(), port.into())));
-    Some((backend, world.destinations.policy(&service, subset)))
+    Some((backend, context.destinations.policy(&service, subset)))
 }
 
 /// The Service that is what `subset` of `service` is.
-fn of_subset(service: &ServiceName, subset: &str, world: &World<'_>) -> Result<ServiceName, String> {
-    let Some(labels) = world.destinations.labels(service, subset) else {
+fn subset_service(
+    service: &ServiceName,
+    subset: &str,
+    context: &ConversionContext<'_>,
+) -> Result<ServiceName, String> {
+    let Some(labels) = context.destinations.labels(service, subset) else {
         return Err(format!("no DestinationRule here has this subset of {service}: add it to the files"));
     };
     if labels.is_empty() {
         return Ok(service.clone());
     }
-    let known = world.inventory.services.get(service);
+    let known = context.inventory.services.get(service);
     let Some(selector) = known.and_then(|known| known.selector) else {
         return Err(format!(
             "a subset is a Service of its own: add the Services to the files (kubectl -n {} get services -o yaml), that of the subset, too",
             service.namespace().as_str()
         ));
     };
-    world.inventory.subset(service, labels).cloned().ok_or_else(|| {
+    context.inventory.subset(service, labels).cloned().ok_or_else(|| {
         let mut all = selector.clone();
         all.extend(labels.clone());
         format!(

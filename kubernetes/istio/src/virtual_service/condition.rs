@@ -1,26 +1,26 @@
 //! Which requests a rule is for: `match` of an HTTP route.
 
-use super::paths::Paths;
+use super::paths::PathSet;
 use super::pattern::{escape, pattern};
-use crate::fields::Fields;
-use crate::finding::Findings;
-use causeway_model::route::{AbsolutePath, HeaderMatch, HttpMethod, QueryMatch, Test};
+use crate::fields::UnreadFields;
+use crate::finding::ObjectFindings;
+use causeway_model::route::{AbsolutePath, HeaderMatch, HttpMethod, QueryMatch, ValueMatch};
 use serde_json::{Map, Value, json};
 
 /// Why a rule is refused that asks for what routes cannot ask for.
-const UNKNOWN: &str =
+const UNSUPPORTED_MATCH: &str =
     "routes cannot ask for it, and without it the rule would be for other requests: write this route by hand";
 
 /// What a request must have, all of it.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Match {
-    pub(super) path: Option<Paths>,
+pub(super) struct ConvertedMatch {
+    pub(super) path: Option<PathSet>,
     pub(super) method: Option<HttpMethod>,
     pub(super) headers: Vec<HeaderMatch>,
     pub(super) query: Vec<QueryMatch>,
 }
 
-impl Match {
+impl ConvertedMatch {
     /// Whether every request matches.
     pub(super) fn is_any(&self) -> bool {
         *self == Self::default()
@@ -47,7 +47,7 @@ impl Match {
 
 /// Requests that are left to the rules that follow.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Exception {
+pub(super) enum MatchException {
     /// Those with this header.
     Header(HeaderMatch),
     /// Those for this path.
@@ -56,16 +56,16 @@ pub(super) enum Exception {
 
 /// One of the alternatives of a rule.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Condition {
+pub(super) struct MatchCondition {
     /// The port that it is for; all without one.
     pub(super) port: Option<u16>,
-    pub(super) test: Match,
-    pub(super) exceptions: Vec<Exception>,
+    pub(super) test: ConvertedMatch,
+    pub(super) exceptions: Vec<MatchException>,
 }
 
 /// How a text is compared.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Text<'a> {
+enum IstioStringMatch<'a> {
     Any,
     Exact(&'a str),
     Prefix(&'a str),
@@ -78,12 +78,12 @@ pub(super) fn conditions(
     value: &Value,
     path: &str,
     rewrites: bool,
-    findings: &mut Findings<'_>,
-) -> Vec<Condition> {
-    let mut fields = Fields::new(value, path, findings);
+    findings: &mut ObjectFindings<'_>,
+) -> Vec<MatchCondition> {
+    let mut fields = UnreadFields::new(value, path, findings);
     if let Some(gateways) = fields.texts("gateways", findings).filter(|names| !names.contains(&"mesh")) {
         findings.leave_out(
-            &fields.at("gateways"),
+            &fields.path_of("gateways"),
             &json!(gateways),
             "the mesh has no ingress: keep this gateway",
         );
@@ -100,34 +100,38 @@ pub(super) fn conditions(
             "name" | "statPrefix" => {
                 findings.note(&path, value, "logs and metrics have the name of the rule")
             }
-            _ => findings.refuse(&path, value, UNKNOWN),
+            _ => findings.refuse(&path, value, UNSUPPORTED_MATCH),
         }
     }
     let mut found = Vec::new();
-    for (path, besides) in paths {
+    for (path, excluded) in paths {
         for method in &methods {
-            let test = Match {
+            let test = ConvertedMatch {
                 path: path.clone(),
                 method: method.clone(),
                 headers: headers.clone(),
                 query: query.clone(),
             };
-            let exceptions = without.iter().cloned().map(Exception::Header);
-            let exceptions = exceptions.chain(besides.clone().map(Exception::Path)).collect();
-            found.push(Condition { port, test, exceptions });
+            let exceptions = without.iter().cloned().map(MatchException::Header);
+            let exceptions = exceptions.chain(excluded.clone().map(MatchException::Path)).collect();
+            found.push(MatchCondition { port, test, exceptions });
         }
     }
     found
 }
 
 /// Paths, nothing for all, and the one of them that is not meant.
-type Alternative = (Option<Paths>, Option<AbsolutePath>);
+type PathAlternative = (Option<PathSet>, Option<AbsolutePath>);
 
-fn paths(fields: &mut Fields<'_>, rewrites: bool, findings: &mut Findings<'_>) -> Vec<Alternative> {
-    let (path, ignore_case) = (fields.at("uri"), fields.flag("ignoreUriCase", findings));
+fn paths(
+    fields: &mut UnreadFields<'_>,
+    rewrites: bool,
+    findings: &mut ObjectFindings<'_>,
+) -> Vec<PathAlternative> {
+    let (path, ignore_case) = (fields.path_of("uri"), fields.flag("ignoreUriCase", findings));
     let Some(value) = fields.take("uri") else { return vec![(None, None)] };
     let text = text(value, &path, findings);
-    if let Text::Prefix(prefix) = text
+    if let IstioStringMatch::Prefix(prefix) = text
         && rewrites
         && !prefix.ends_with('/')
     {
@@ -143,59 +147,75 @@ fn paths(fields: &mut Fields<'_>, rewrites: bool, findings: &mut Findings<'_>) -
 }
 
 /// The paths that are meant. A prefix of Istio need not end where a segment does.
-fn alternatives(text: Text<'_>, ignore_case: bool, rewrites: bool) -> Result<Vec<Alternative>, String> {
+fn alternatives(
+    text: IstioStringMatch<'_>,
+    ignore_case: bool,
+    rewrites: bool,
+) -> Result<Vec<PathAlternative>, String> {
     let case = if ignore_case { "(?i)" } else { "" };
     let one = |paths| Ok(vec![(Some(paths), None)]);
     match text {
-        Text::Any | Text::Prefix("" | "/") | Text::Regex("" | ".*" | "/.*") => Ok(vec![(None, None)]),
-        Text::Regex(regex) => one(Paths::Pattern(pattern(regex)?)),
-        Text::Exact(path) if ignore_case => one(Paths::Pattern(pattern(&format!("{case}{}", escape(path)))?)),
-        Text::Exact(path) => one(Paths::Exact(path.parse().map_err(|error| format!("{error}"))?)),
-        Text::Prefix(_) if rewrites && ignore_case => {
+        IstioStringMatch::Any
+        | IstioStringMatch::Prefix("" | "/")
+        | IstioStringMatch::Regex("" | ".*" | "/.*") => Ok(vec![(None, None)]),
+        IstioStringMatch::Regex(regex) => one(PathSet::Pattern(pattern(regex)?)),
+        IstioStringMatch::Exact(path) if ignore_case => {
+            one(PathSet::Pattern(pattern(&format!("{case}{}", escape(path)))?))
+        }
+        IstioStringMatch::Exact(path) => {
+            one(PathSet::Exact(path.parse().map_err(|error| format!("{error}"))?))
+        }
+        IstioStringMatch::Prefix(_) if rewrites && ignore_case => {
             Err("a prefix that is rewritten is compared with case: write a rule for each spelling".to_owned())
         }
-        Text::Prefix(prefix) => match prefix.trim_end_matches('/').parse::<AbsolutePath>() {
+        IstioStringMatch::Prefix(prefix) => match prefix.trim_end_matches('/').parse::<AbsolutePath>() {
             Ok(above) if !ignore_case && prefix.ends_with('/') => {
-                Ok(vec![(Some(Paths::Below(above.clone())), Some(above))])
+                Ok(vec![(Some(PathSet::Below(above.clone())), Some(above))])
             }
-            Ok(above) if !ignore_case && rewrites => one(Paths::Below(above)),
+            Ok(above) if !ignore_case && rewrites => one(PathSet::Below(above)),
             Ok(above) if !ignore_case => {
-                Ok(vec![(Some(Paths::Below(above.clone())), None), (Some(Paths::Longer(above)), None)])
+                Ok(vec![(Some(PathSet::Below(above.clone())), None), (Some(PathSet::Longer(above)), None)])
             }
             Err(error) if rewrites => Err(error.to_string()),
-            _ => one(Paths::Pattern(pattern(&format!("{case}{}.*", escape(prefix)))?)),
+            _ => one(PathSet::Pattern(pattern(&format!("{case}{}.*", escape(prefix)))?)),
         },
     }
 }
 
-fn text<'a>(value: &'a Value, path: &str, findings: &mut Findings<'_>) -> Text<'a> {
-    let mut fields = Fields::new(value, path, findings);
-    let exact = fields.text("exact", findings).map(Text::Exact);
-    let prefix = fields.text("prefix", findings).map(Text::Prefix);
-    let regex = fields.text("regex", findings).map(Text::Regex);
+fn text<'a>(value: &'a Value, path: &str, findings: &mut ObjectFindings<'_>) -> IstioStringMatch<'a> {
+    let mut fields = UnreadFields::new(value, path, findings);
+    let exact = fields.text("exact", findings).map(IstioStringMatch::Exact);
+    let prefix = fields.text("prefix", findings).map(IstioStringMatch::Prefix);
+    let regex = fields.text("regex", findings).map(IstioStringMatch::Regex);
     fields.refuse_rest("write exact, prefix or regex", findings);
-    exact.or(prefix).or(regex).unwrap_or(Text::Any)
+    exact.or(prefix).or(regex).unwrap_or(IstioStringMatch::Any)
 }
 
 /// What holds for a value; an empty text asks whether there is one.
-fn test(text: Text<'_>) -> Result<Test, String> {
+fn test(text: IstioStringMatch<'_>) -> Result<ValueMatch, String> {
     Ok(match text {
-        Text::Any | Text::Prefix("") | Text::Regex("") => Test::Present,
-        Text::Exact(value) => Test::Exact(value.to_owned()),
-        Text::Prefix(prefix) => Test::Pattern(pattern(&format!("{}.*", escape(prefix)))?),
-        Text::Regex(regex) => Test::Pattern(pattern(regex)?),
+        IstioStringMatch::Any | IstioStringMatch::Prefix("") | IstioStringMatch::Regex("") => {
+            ValueMatch::Present
+        }
+        IstioStringMatch::Exact(value) => ValueMatch::Exact(value.to_owned()),
+        IstioStringMatch::Prefix(prefix) => ValueMatch::Pattern(pattern(&format!("{}.*", escape(prefix)))?),
+        IstioStringMatch::Regex(regex) => ValueMatch::Pattern(pattern(regex)?),
     })
 }
 
-fn headers(fields: &mut Fields<'_>, field: &str, findings: &mut Findings<'_>) -> Vec<HeaderMatch> {
+fn headers(
+    fields: &mut UnreadFields<'_>,
+    field: &str,
+    findings: &mut ObjectFindings<'_>,
+) -> Vec<HeaderMatch> {
     let mut found = Vec::new();
-    for (name, path, value) in fields.fields(field, findings).into_iter().flat_map(Fields::rest) {
+    for (name, path, value) in fields.fields(field, findings).into_iter().flat_map(UnreadFields::rest) {
         if matches!(name, "uri" | "scheme" | "method" | "authority") {
             findings.note(&path, value, "Istio ignores a header of this name, too");
             continue;
         }
         let text = match text(value, &path, findings) {
-            Text::Exact("") => Text::Any,
+            IstioStringMatch::Exact("") => IstioStringMatch::Any,
             text => text,
         };
         match (name.parse(), test(text)) {
@@ -207,9 +227,10 @@ fn headers(fields: &mut Fields<'_>, field: &str, findings: &mut Findings<'_>) ->
     found
 }
 
-fn query(fields: &mut Fields<'_>, findings: &mut Findings<'_>) -> Vec<QueryMatch> {
+fn query(fields: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> Vec<QueryMatch> {
     let mut found = Vec::new();
-    for (name, path, value) in fields.fields("queryParams", findings).into_iter().flat_map(Fields::rest) {
+    for (name, path, value) in fields.fields("queryParams", findings).into_iter().flat_map(UnreadFields::rest)
+    {
         match (name.parse(), test(text(value, &path, findings))) {
             (Ok(name), Ok(test)) => found.push(QueryMatch { name, test }),
             (Err(error), _) => findings.refuse(&path, value, error.to_string()),
@@ -220,17 +241,19 @@ fn query(fields: &mut Fields<'_>, findings: &mut Findings<'_>) -> Vec<QueryMatch
 }
 
 /// The methods that are meant; one that is `None` stands for all. A regular expression may be a list of them.
-fn methods(fields: &mut Fields<'_>, findings: &mut Findings<'_>) -> Vec<Option<HttpMethod>> {
-    let path = fields.at("method");
+fn methods(fields: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> Vec<Option<HttpMethod>> {
+    let path = fields.path_of("method");
     let Some(value) = fields.take("method") else { return vec![None] };
     let methods: Result<Vec<HttpMethod>, _> = match text(value, &path, findings) {
-        Text::Any | Text::Prefix("") | Text::Regex("" | ".*") => return vec![None],
-        Text::Exact(method) => method.parse().map(|method| vec![method]),
-        Text::Regex(list) => {
+        IstioStringMatch::Any | IstioStringMatch::Prefix("") | IstioStringMatch::Regex("" | ".*") => {
+            return vec![None];
+        }
+        IstioStringMatch::Exact(method) => method.parse().map(|method| vec![method]),
+        IstioStringMatch::Regex(list) => {
             let list = list.trim_start_matches(['^', '(']).trim_end_matches(['$', ')']);
             list.split('|').map(str::parse).collect()
         }
-        Text::Prefix(_) => Ok(Vec::new()),
+        IstioStringMatch::Prefix(_) => Ok(Vec::new()),
     };
     match methods {
         Ok(methods) if !methods.is_empty() && methods.iter().all(is_plain) => {

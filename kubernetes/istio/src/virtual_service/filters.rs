@@ -1,48 +1,48 @@
 //! What a rule does to requests and responses: the filters of a route.
 
 use super::backend::backend;
-use super::condition::{Condition, Exception};
-use super::paths::Paths;
+use super::condition::{MatchCondition, MatchException};
+use super::paths::PathSet;
 use super::retry::span;
-use crate::World;
-use crate::fields::{Fields, mistake};
-use crate::finding::Findings;
+use crate::ConversionContext;
+use crate::fields::{UnreadFields, validation_error};
+use crate::finding::ObjectFindings;
 use causeway_model::route::Filters;
 use serde_json::{Map, Value, json};
 
 /// The filters of a rule, each checked where it is made.
 #[derive(Default)]
-pub(super) struct Made {
+pub(super) struct FilterBuilder {
     pub(super) list: Vec<Value>,
     /// Whether no server sees the requests.
-    pub(super) answers: bool,
+    pub(super) responds_directly: bool,
     /// What replaces the prefix that matches, if anything does.
     pub(super) prefix: Option<Value>,
     /// In place of the host that the client named.
     host: Option<Value>,
 }
 
-impl Made {
+impl FilterBuilder {
     /// Adds a filter for what stands at `path`.
-    fn add(&mut self, path: &str, value: &Value, filter: Value, findings: &mut Findings<'_>) {
-        match mistake::<Filters>(&json!([filter])) {
+    fn add(&mut self, path: &str, value: &Value, filter: Value, findings: &mut ObjectFindings<'_>) {
+        match validation_error::<Filters>(&json!([filter])) {
             Some(mistake) => findings.refuse(path, value, mistake),
             None => self.list.push(filter),
         }
     }
 
     /// `headers` of a rule or of its only destination.
-    pub(super) fn headers(&mut self, value: &Value, path: &str, findings: &mut Findings<'_>) {
-        let mut fields = Fields::new(value, path, findings);
+    pub(super) fn headers(&mut self, value: &Value, path: &str, findings: &mut ObjectFindings<'_>) {
+        let mut fields = UnreadFields::new(value, path, findings);
         for (side, filter) in [("request", "requestHeaderModifier"), ("response", "responseHeaderModifier")] {
-            let path = fields.at(side);
+            let path = fields.path_of(side);
             let Some(value) = fields.take(side) else { continue };
-            let mut given = Fields::new(value, &path, findings);
+            let mut given = UnreadFields::new(value, &path, findings);
             let removed: Vec<Value> =
                 given.texts("remove", findings).into_iter().flatten().map(Value::from).collect();
             let mut modifier = vec![("remove", removed)];
             for action in ["set", "add"] {
-                let pairs = given.fields(action, findings).into_iter().flat_map(Fields::rest);
+                let pairs = given.fields(action, findings).into_iter().flat_map(UnreadFields::rest);
                 modifier.push((action, pairs.filter_map(|pair| self.header(side, pair, findings)).collect()));
             }
             given.refuse_rest("there is no such field", findings);
@@ -66,10 +66,10 @@ impl Made {
         filter: &'static str,
         (path, value): (&str, &Value),
         modifier: Vec<(&str, Vec<Value>)>,
-        findings: &mut Findings<'_>,
+        findings: &mut ObjectFindings<'_>,
     ) {
-        let place = self.list.iter().position(|made| made.get(filter).is_some());
-        let before = place.map(|place| self.list.remove(place)[filter].take());
+        let index = self.list.iter().position(|built| built.get(filter).is_some());
+        let before = index.map(|index| self.list.remove(index)[filter].take());
         let mut all = before.and_then(|before| before.as_object().cloned()).unwrap_or_default();
         for (action, headers) in modifier.into_iter().filter(|(_, headers)| !headers.is_empty()) {
             let list = all.entry(action).or_insert_with(|| json!([]));
@@ -85,7 +85,7 @@ impl Made {
         &mut self,
         side: &str,
         (name, path, value): (&str, String, &Value),
-        findings: &mut Findings<'_>,
+        findings: &mut ObjectFindings<'_>,
     ) -> Option<Value> {
         let text = value.as_str().unwrap_or_default();
         if text.contains('%') {
@@ -102,15 +102,15 @@ impl Made {
     /// `rewrite`. What becomes of the path depends on what it was compared with.
     pub(super) fn rewrite(
         &mut self,
-        fields: &mut Fields<'_>,
-        conditions: &[Condition],
-        findings: &mut Findings<'_>,
+        fields: &mut UnreadFields<'_>,
+        conditions: &[MatchCondition],
+        findings: &mut ObjectFindings<'_>,
     ) {
-        let path = fields.at("rewrite");
+        let path = fields.path_of("rewrite");
         let value = fields.take("rewrite");
         let mut rewrite = Map::new();
         if let Some(value) = value {
-            let mut given = Fields::new(value, &path, findings);
+            let mut given = UnreadFields::new(value, &path, findings);
             self.host = given.take("authority").cloned().or_else(|| self.host.take());
             if let Some(uri) = given.text("uri", findings) {
                 match new_path(uri, conditions) {
@@ -118,7 +118,7 @@ impl Made {
                         self.prefix = new.as_ref().and_then(|new| new.get("replacePrefixMatch").cloned());
                         rewrite.extend(new.map(|new| ("path".to_owned(), new)));
                     }
-                    Err(instead) => findings.refuse(&given.at("uri"), &Value::from(uri), instead),
+                    Err(advice) => findings.refuse(&given.path_of("uri"), &Value::from(uri), advice),
                 }
             }
             given.refuse_rest(
@@ -132,10 +132,10 @@ impl Made {
         }
     }
 
-    pub(super) fn redirect(&mut self, fields: &mut Fields<'_>, findings: &mut Findings<'_>) {
-        let path = fields.at("redirect");
+    pub(super) fn redirect(&mut self, fields: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) {
+        let path = fields.path_of("redirect");
         let Some(value) = fields.take("redirect") else { return };
-        let mut given = Fields::new(value, &path, findings);
+        let mut given = UnreadFields::new(value, &path, findings);
         let mut redirect = Map::from_iter([("statusCode".to_owned(), json!(301))]);
         redirect.extend(given.take("redirectCode").map(|code| ("statusCode".to_owned(), code.clone())));
         redirect.extend(given.take("scheme").map(|scheme| ("scheme".to_owned(), scheme.clone())));
@@ -156,47 +156,51 @@ impl Made {
                 redirect.insert("scheme".to_owned(), "http".into());
             }
             Some("FROM_REQUEST_PORT") if redirect.contains_key("scheme") => {
-                findings.refuse(&given.at("derivePort"), &json!("FROM_REQUEST_PORT"), "write the port");
+                findings.refuse(&given.path_of("derivePort"), &json!("FROM_REQUEST_PORT"), "write the port");
             }
             Some("FROM_REQUEST_PORT") => drop(redirect.remove("port")),
             _ => {}
         }
         given.refuse_rest("there is no such field", findings);
-        self.answers = true;
+        self.responds_directly = true;
         self.add(&path, value, json!({ "requestRedirect": redirect }), findings);
     }
 
-    pub(super) fn direct_response(&mut self, fields: &mut Fields<'_>, findings: &mut Findings<'_>) {
-        let path = fields.at("directResponse");
+    pub(super) fn direct_response(
+        &mut self,
+        fields: &mut UnreadFields<'_>,
+        findings: &mut ObjectFindings<'_>,
+    ) {
+        let path = fields.path_of("directResponse");
         let Some(value) = fields.take("directResponse") else { return };
-        let mut given = Fields::new(value, &path, findings);
+        let mut given = UnreadFields::new(value, &path, findings);
         let status = given.number("status", findings).unwrap_or_default();
         if (400..=599).contains(&status) {
-            self.add(&path, value, aborted(status), findings);
+            self.add(&path, value, abort_filter(status), findings);
         } else {
             findings.refuse(
-                &given.at("status"),
+                &given.path_of("status"),
                 &json!(status),
                 "routes answer with 400 to 599 only: let a service answer",
             );
         }
-        given.leave_rest(
+        given.leave_out_rest(
             "the response says why the mesh made it: let a service answer if this body matters",
             findings,
         );
-        self.answers = true;
+        self.responds_directly = true;
     }
 
-    pub(super) fn cors(&mut self, fields: &mut Fields<'_>, findings: &mut Findings<'_>) {
-        let path = fields.at("corsPolicy");
+    pub(super) fn cors(&mut self, fields: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) {
+        let path = fields.path_of("corsPolicy");
         let Some(value) = fields.take("corsPolicy") else { return };
-        let (mut given, mut cors) = (Fields::new(value, &path, findings), Map::new());
+        let (mut given, mut cors) = (UnreadFields::new(value, &path, findings), Map::new());
         let mut origins = given.texts("allowOrigin", findings).unwrap_or_default();
         for (path, origin) in given.items("allowOrigins", findings) {
-            let mut origin = Fields::new(origin, &path, findings);
+            let mut origin = UnreadFields::new(origin, &path, findings);
             origins.extend(origin.text("exact", findings));
-            let instead = "routes compare whole origins, or the end of their host: https://*.shop.example";
-            origin.leave_rest(instead, findings);
+            let advice = "routes compare whole origins, or the end of their host: https://*.shop.example";
+            origin.leave_out_rest(advice, findings);
         }
         cors.insert("allowOrigins".to_owned(), json!(origins));
         for list in ["allowMethods", "allowHeaders", "exposeHeaders"] {
@@ -207,32 +211,34 @@ impl Made {
         }
         let age = span(&mut given, "maxAge", findings);
         cors.extend(age.map(|age| ("maxAge".to_owned(), age.get().as_secs().max(1).into())));
-        given.leave_rest("a browser's question is answered wherever its script comes from", findings);
+        given.leave_out_rest("a browser's question is answered wherever its script comes from", findings);
         self.add(&path, value, json!({ "cors": cors }), findings);
     }
 
-    pub(super) fn fault(&mut self, fields: &mut Fields<'_>, findings: &mut Findings<'_>) {
-        let path = fields.at("fault");
+    pub(super) fn fault(&mut self, fields: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) {
+        let path = fields.path_of("fault");
         let Some(value) = fields.take("fault") else { return };
-        let (mut given, mut fault) = (Fields::new(value, &path, findings), Map::new());
+        let (mut given, mut fault) = (UnreadFields::new(value, &path, findings), Map::new());
         for part in ["delay", "abort"] {
             let Some(mut one) = given.fields(part, findings) else { continue };
-            let mut made = Map::new();
+            let mut built = Map::new();
             let percent = percentage(&mut one, findings);
-            made.extend(
+            built.extend(
                 span(&mut one, "fixedDelay", findings).map(|span| ("duration".to_owned(), json!(span))),
             );
-            made.extend(one.take("httpStatus").map(|status| ("statusCode".to_owned(), status.clone())));
+            built.extend(one.take("httpStatus").map(|status| ("statusCode".to_owned(), status.clone())));
             let code =
                 one.text("grpcStatus", findings).map(|code| code.to_ascii_lowercase().replace('_', "-"));
-            made.extend(code.map(|code| ("grpcStatus".to_owned(), code.into())));
+            built.extend(code.map(|code| ("grpcStatus".to_owned(), code.into())));
             one.refuse_rest("routes have fixed delays, and HTTP or gRPC statuses", findings);
             match percent {
                 Some(percent) => {
-                    made.insert("percent".to_owned(), percent);
-                    fault.insert(part.to_owned(), Value::Object(made));
+                    built.insert("percent".to_owned(), percent);
+                    fault.insert(part.to_owned(), Value::Object(built));
                 }
-                None => findings.note(&given.at(part), value, "without a percentage it is for no request"),
+                None => {
+                    findings.note(&given.path_of(part), value, "without a percentage it is for no request")
+                }
             }
         }
         given.refuse_rest("there is no such field", findings);
@@ -244,28 +250,28 @@ impl Made {
     /// `mirror` and `mirrors`.
     pub(super) fn mirrors(
         &mut self,
-        fields: &mut Fields<'_>,
-        place: (&str, &World<'_>),
-        findings: &mut Findings<'_>,
+        fields: &mut UnreadFields<'_>,
+        origin: (&str, &ConversionContext<'_>),
+        findings: &mut ObjectFindings<'_>,
     ) {
-        let mut copies = Vec::new();
-        let path = fields.at("mirror");
+        let mut mirrors = Vec::new();
+        let path = fields.path_of("mirror");
         if let Some(value) = fields.take("mirror") {
             let share = fields.fields("mirrorPercentage", findings).and_then(|mut share| share.take("value"));
             let share =
                 share.or_else(|| fields.take("mirrorPercent")).or_else(|| fields.take("mirror_percent"));
-            copies.push((path, value, share.cloned()));
+            mirrors.push((path, value, share.cloned()));
         }
         for (path, item) in fields.items("mirrors", findings) {
-            let mut item = Fields::new(item, &path, findings);
+            let mut item = UnreadFields::new(item, &path, findings);
             let share = percentage(&mut item, findings);
-            copies.extend(item.take("destination").map(|value| (item.at("destination"), value, share)));
+            mirrors.extend(item.take("destination").map(|value| (item.path_of("destination"), value, share)));
             item.refuse_rest("there is no such field", findings);
         }
-        for (path, value, share) in copies {
-            if let Some((copy, _)) = backend(value, &path, place, findings) {
+        for (path, value, share) in mirrors {
+            if let Some((mirror, _)) = backend(value, &path, origin, findings) {
                 let percent = share.unwrap_or_else(|| json!(100));
-                let filter = json!({ "requestMirror": { "backendRef": copy, "percent": percent } });
+                let filter = json!({ "requestMirror": { "backendRef": mirror, "percent": percent } });
                 self.add(&path, value, filter, findings);
             }
         }
@@ -273,22 +279,22 @@ impl Made {
 }
 
 /// The filters that do what `headers` of one of several destinations says.
-pub(super) fn of_backend(value: &Value, path: &str, findings: &mut Findings<'_>) -> Vec<Value> {
-    let mut made = Made::default();
-    made.headers(value, path, findings);
-    if let Some(host) = made.host.take() {
-        made.add(path, value, json!({ "urlRewrite": { "hostname": host } }), findings);
+pub(super) fn backend_filters(value: &Value, path: &str, findings: &mut ObjectFindings<'_>) -> Vec<Value> {
+    let mut built = FilterBuilder::default();
+    built.headers(value, path, findings);
+    if let Some(host) = built.host.take() {
+        built.add(path, value, json!({ "urlRewrite": { "hostname": host } }), findings);
     }
-    made.list
+    built.list
 }
 
 /// The filter that answers every request with `status`.
-pub(super) fn aborted(status: u64) -> Value {
+pub(super) fn abort_filter(status: u64) -> Value {
     json!({ "faultInjection": { "abort": { "statusCode": status } } })
 }
 
 /// `percentage`, or `percent` of earlier releases.
-fn percentage(fields: &mut Fields<'_>, findings: &mut Findings<'_>) -> Option<Value> {
+fn percentage(fields: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> Option<Value> {
     let share = fields
         .fields("percentage", findings)
         .map(|mut share| share.take("value").cloned().unwrap_or_else(|| json!(0)));
@@ -299,8 +305,9 @@ fn percentage(fields: &mut Fields<'_>, findings: &mut Findings<'_>) -> Option<Va
 ///
 /// # Errors
 /// No route does the same.
-fn new_path(uri: &str, conditions: &[Condition]) -> Result<Option<Value>, &'static str> {
-    let is_prefix = |condition: &Condition| matches!(condition.test.path, None | Some(Paths::Below(_)));
+fn new_path(uri: &str, conditions: &[MatchCondition]) -> Result<Option<Value>, &'static str> {
+    let is_prefix =
+        |condition: &MatchCondition| matches!(condition.test.path, None | Some(PathSet::Below(_)));
     if !conditions.iter().any(is_prefix) {
         return Ok(Some(json!({ "type": "ReplaceFullPath", "replaceFullPath": uri })));
     }
@@ -308,9 +315,9 @@ fn new_path(uri: &str, conditions: &[Condition]) -> Result<Option<Value>, &'stat
         return Err("it replaces whole paths and prefixes at once: write a rule for each");
     }
     // letters are replaced there, and segments here
-    let slash = |condition: &Condition| {
+    let slash = |condition: &MatchCondition| {
         condition.test.path.is_none()
-            || condition.exceptions.iter().any(|one| matches!(one, Exception::Path(_)))
+            || condition.exceptions.iter().any(|one| matches!(one, MatchException::Path(_)))
     };
     if !uri.ends_with('/') && conditions.iter().any(slash) {
         return Err(

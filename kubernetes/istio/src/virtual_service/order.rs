@@ -4,76 +4,81 @@
 //! match, which is for the requests that both are for and counts as much. Requests that a rule is not for although they match get further
 //! matches in the rules that follow.
 
-use super::condition::{Condition, Exception, Match};
-use super::paths::Paths;
+use super::condition::{ConvertedMatch, MatchCondition, MatchException};
+use super::paths::PathSet;
 use causeway_model::Route;
-use causeway_model::route::{FieldMatch, Test};
+use causeway_model::route::{FieldMatch, ValueMatch};
 
 /// Matches that lead to the same rule.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Group {
+pub(super) struct MatchGroup {
     /// The place of the rule; without one, no rule is for these requests.
     pub(super) rule: Option<usize>,
-    pub(super) matches: Vec<Match>,
+    pub(super) matches: Vec<ConvertedMatch>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-struct Step {
+struct OrderedMatch {
     rule: Option<usize>,
-    test: Match,
+    test: ConvertedMatch,
 }
 
 /// The rules of a route that mean what `conditions` mean in this order, each with the place of its rule; nothing if that takes more matches
 /// than a route can have.
-pub(super) fn arrange(conditions: &[(usize, Condition)]) -> Option<Vec<Group>> {
-    let mut settled: Vec<Step> = Vec::new();
-    for Step { rule, test } in without_exceptions(conditions)?.into_iter().rev() {
+pub(super) fn arrange(conditions: &[(usize, MatchCondition)]) -> Option<Vec<MatchGroup>> {
+    let mut settled: Vec<OrderedMatch> = Vec::new();
+    for OrderedMatch { rule, test } in without_exceptions(conditions)?.into_iter().rev() {
         let mut own = vec![test.clone()];
         for later in settled.iter().filter(|later| later.rule != rule) {
-            if let Some(further) = beaten(&test, &later.test).filter(|further| !own.contains(further)) {
-                own.push(further);
+            if let Some(extra) = outranking_match(&test, &later.test).filter(|extra| !own.contains(extra)) {
+                own.push(extra);
             }
         }
-        let mut steps: Vec<Step> = own.into_iter().map(|test| Step { rule, test }).collect();
+        let mut steps: Vec<OrderedMatch> = own.into_iter().map(|test| OrderedMatch { rule, test }).collect();
         steps.append(&mut settled);
         settled = steps;
         if settled.len() > Route::MAX_MATCHES {
             return None;
         }
     }
-    let mut groups: Vec<Group> = Vec::new();
-    for Step { rule, test } in settled {
+    let mut groups: Vec<MatchGroup> = Vec::new();
+    for OrderedMatch { rule, test } in settled {
         // rules that are for no request of its own may stand between
-        let is_free =
-            |group: &&Group| group.rule != rule && group.matches.iter().all(|one| is_apart(one, &test));
+        let is_free = |group: &&MatchGroup| {
+            group.rule != rule && group.matches.iter().all(|one| is_disjoint(one, &test))
+        };
         let between = groups.iter().rev().take_while(is_free).count();
-        let place = groups.len().checked_sub(between + 1);
-        match place.and_then(|place| groups.get_mut(place)).filter(|group| group.rule == rule) {
+        let index = groups.len().checked_sub(between + 1);
+        match index.and_then(|index| groups.get_mut(index)).filter(|group| group.rule == rule) {
             Some(group) => group.matches.push(test),
-            None => groups.push(Group { rule, matches: vec![test] }),
+            None => groups.push(MatchGroup { rule, matches: vec![test] }),
         }
     }
     Some(groups)
 }
 
 /// The same conditions without exceptions.
-fn without_exceptions(conditions: &[(usize, Condition)]) -> Option<Vec<Step>> {
-    let mut later: Vec<Step> = Vec::new();
+fn without_exceptions(conditions: &[(usize, MatchCondition)]) -> Option<Vec<OrderedMatch>> {
+    let mut later: Vec<OrderedMatch> = Vec::new();
     for (rule, condition) in conditions.iter().rev() {
         let mut steps = Vec::new();
-        let inside = |step: &Step| Some(Step { rule: step.rule, test: both(&condition.test, &step.test)? });
-        let touched = later.iter().filter(|step| !is_apart(&condition.test, &step.test));
-        let inside: Option<Vec<Step>> = touched.map(inside).collect();
+        let inside = |step: &OrderedMatch| {
+            Some(OrderedMatch { rule: step.rule, test: intersect(&condition.test, &step.test)? })
+        };
+        let touched = later.iter().filter(|step| !is_disjoint(&condition.test, &step.test));
+        let inside: Option<Vec<OrderedMatch>> = touched.map(inside).collect();
         // where it cannot be written what both are for, all that follows is said for the exception
         let follows = inside.as_ref().unwrap_or(&later);
         for exception in &condition.exceptions {
-            let only = |step: &Step| Some(Step { rule: step.rule, test: only(&step.test, exception)? });
+            let only = |step: &OrderedMatch| {
+                Some(OrderedMatch { rule: step.rule, test: restrict(&step.test, exception)? })
+            };
             steps.extend(follows.iter().filter_map(only));
             if !later.iter().any(|step| step.test.is_any()) {
-                steps.extend(only(&Step { rule: None, test: condition.test.clone() }));
+                steps.extend(only(&OrderedMatch { rule: None, test: condition.test.clone() }));
             }
         }
-        steps.push(Step { rule: Some(*rule), test: condition.test.clone() });
+        steps.push(OrderedMatch { rule: Some(*rule), test: condition.test.clone() });
         steps.append(&mut later);
         later = steps;
         if later.len() > Route::MAX_MATCHES {
@@ -81,7 +86,7 @@ fn without_exceptions(conditions: &[(usize, Condition)]) -> Option<Vec<Step>> {
         }
     }
     // what comes again changes nothing
-    let mut steps: Vec<Step> = Vec::new();
+    let mut steps: Vec<OrderedMatch> = Vec::new();
     for step in later {
         if !steps.contains(&step) {
             steps.push(step);
@@ -91,66 +96,66 @@ fn without_exceptions(conditions: &[(usize, Condition)]) -> Option<Vec<Step>> {
 }
 
 /// The requests of `test` that `exception` is about; nothing if there can be none.
-fn only(test: &Match, exception: &Exception) -> Option<Match> {
+fn restrict(test: &ConvertedMatch, exception: &MatchException) -> Option<ConvertedMatch> {
     let mut test = test.clone();
     match exception {
-        Exception::Header(header) => {
+        MatchException::Header(header) => {
             if test.headers.iter().any(|other| excludes(other, header)) {
                 return None;
             }
             add(&mut test.headers, std::slice::from_ref(header));
         }
-        Exception::Path(path) => {
-            if test.path.as_ref().is_some_and(|paths| !paths.has(path.as_str())) {
+        MatchException::Path(path) => {
+            if test.path.as_ref().is_some_and(|paths| !paths.contains(path.as_str())) {
                 return None;
             }
-            test.path = Some(Paths::Exact(path.clone()));
+            test.path = Some(PathSet::Exact(path.clone()));
         }
     }
     Some(test)
 }
 
 /// How much a match counts in a route, as `causeway-policy` compares it.
-fn rank(test: &Match) -> ((u8, usize), bool, usize, usize) {
-    let path = test.path.as_ref().map_or((0, 0), Paths::rank);
+fn rank(test: &ConvertedMatch) -> ((u8, usize), bool, usize, usize) {
+    let path = test.path.as_ref().map_or((0, 0), PathSet::rank);
     (path, test.method.is_some(), test.headers.len(), test.query.len())
 }
 
 /// If `later` counts more than `earlier`: a match that counts as much as `later`, for requests of `earlier`, among them all that are of
 /// both.
-fn beaten(earlier: &Match, later: &Match) -> Option<Match> {
-    if rank(earlier) >= rank(later) || is_apart(earlier, later) {
+fn outranking_match(earlier: &ConvertedMatch, later: &ConvertedMatch) -> Option<ConvertedMatch> {
+    if rank(earlier) >= rank(later) || is_disjoint(earlier, later) {
         return None;
     }
     // one regular expression does for many later matches
-    let path = earlier.path.as_ref().map_or_else(Paths::all, |paths| Some(paths.as_pattern()));
-    let raised = Match { path, ..earlier.clone() };
+    let path = earlier.path.as_ref().map_or_else(PathSet::all, |paths| Some(paths.as_pattern()));
+    let raised = ConvertedMatch { path, ..earlier.clone() };
     if rank(&raised) >= rank(later) {
         return Some(raised);
     }
     let path = match (&earlier.path, &later.path) {
         (None, other) | (other, None) => other.clone(),
-        (Some(earlier), Some(later)) => Some(earlier.shared(later)?),
+        (Some(earlier), Some(later)) => Some(earlier.overlap(later)?),
     };
-    Some(joined(path, earlier, later))
+    Some(merge_conditions(path, earlier, later))
 }
 
 /// What two matches that are not apart are both for; nothing if that cannot be written.
-fn both(one: &Match, other: &Match) -> Option<Match> {
+fn intersect(one: &ConvertedMatch, other: &ConvertedMatch) -> Option<ConvertedMatch> {
     let path = match (&one.path, &other.path) {
         (None, path) | (path, None) => path.clone(),
         (Some(one), Some(other)) => Some(one.intersection(other)?),
     };
-    Some(joined(path, one, other))
+    Some(merge_conditions(path, one, other))
 }
 
 /// The conditions of both beside those on the path.
-fn joined(path: Option<Paths>, one: &Match, other: &Match) -> Match {
+fn merge_conditions(path: Option<PathSet>, one: &ConvertedMatch, other: &ConvertedMatch) -> ConvertedMatch {
     let method = one.method.clone().or_else(|| other.method.clone());
     let (mut headers, mut query) = (one.headers.clone(), one.query.clone());
     add(&mut headers, &other.headers);
     add(&mut query, &other.query);
-    Match { path, method, headers, query }
+    ConvertedMatch { path, method, headers, query }
 }
 
 /// Adds what is not there.
@@ -163,9 +168,9 @@ fn add<N: Clone + PartialEq>(fields: &mut Vec<FieldMatch<N>>, more: &[FieldMatch
 }
 
 /// Whether it is plain to see that no request is for both.
-fn is_apart(a: &Match, b: &Match) -> bool {
+fn is_disjoint(a: &ConvertedMatch, b: &ConvertedMatch) -> bool {
     let paths = a.path.as_ref().zip(b.path.as_ref());
-    paths.is_some_and(|(a, b)| a.shared(b).is_none())
+    paths.is_some_and(|(a, b)| a.overlap(b).is_none())
         || a.method.as_ref().zip(b.method.as_ref()).is_some_and(|(a, b)| a != b)
         || a.headers.iter().any(|one| b.headers.iter().any(|other| excludes(one, other)))
         || a.query.iter().any(|one| b.query.iter().any(|other| excludes(one, other)))
@@ -173,7 +178,7 @@ fn is_apart(a: &Match, b: &Match) -> bool {
 
 /// Whether a field cannot be both.
 fn excludes<N: PartialEq>(a: &FieldMatch<N>, b: &FieldMatch<N>) -> bool {
-    a.name == b.name && matches!((&a.test, &b.test), (Test::Exact(a), Test::Exact(b)) if a != b)
+    a.name == b.name && matches!((&a.test, &b.test), (ValueMatch::Exact(a), ValueMatch::Exact(b)) if a != b)
 }
 
 #[cfg(test)]
@@ -182,17 +187,17 @@ mod tests {
     use crate::virtual_service::pattern::matches;
     use causeway_model::route::{AbsolutePath, HeaderMatch, QueryMatch};
     use causeway_model::{Revision, RouteName, ServiceName};
-    use causeway_policy::route::{Routes, Source};
+    use causeway_policy::route::{RouteSource, RouteTable};
     use http::request::Parts;
     use proptest::prelude::*;
     use serde_json::{Value, json};
 
     /// What `arrange` makes of `conditions`, as a route. Each rule redirects to a host that tells its place.
-    fn compiled(conditions: &[(usize, Condition)]) -> Option<Routes> {
+    fn compiled(conditions: &[(usize, MatchCondition)]) -> Option<RouteTable> {
         let groups = arrange(conditions)?;
-        let rule = |group: &Group| {
+        let rule = |group: &MatchGroup| {
             let host = group.rule.map_or("none".to_owned(), |rule| format!("r{rule}"));
-            let matches: Vec<Value> = group.matches.iter().map(Match::to_json).collect();
+            let matches: Vec<Value> = group.matches.iter().map(ConvertedMatch::to_json).collect();
             json!({ "matches": matches, "filters": [{ "requestRedirect": { "hostname": host } }] })
         };
         let rules: Vec<Value> = groups.iter().map(rule).collect();
@@ -200,37 +205,37 @@ mod tests {
         let name: RouteName = "orders.shop".parse().unwrap();
         let spec = json!({ "parentRefs": [{ "name": service }], "rules": rules });
         let route: Route = serde_json::from_value(spec).ok()?;
-        let source = Source { name: &name, created: Revision(1), route: &route };
-        Some(Routes::compile(&service, 80, &[source]).unwrap())
+        let source = RouteSource { name: &name, created: Revision(1), route: &route };
+        Some(RouteTable::compile(&service, 80, &[source]).unwrap())
     }
 
     /// The place of the rule that a request gets.
-    fn chosen(routes: &Routes, parts: &Parts) -> Option<usize> {
-        let redirect = routes.choose(parts)?.redirect(parts).unwrap().unwrap();
+    fn chosen(routes: &RouteTable, parts: &Parts) -> Option<usize> {
+        let redirect = routes.match_request(parts)?.redirect(parts).unwrap().unwrap();
         let location = redirect.location.to_str().unwrap().to_owned();
         location.strip_prefix("http://r")?.split('/').next()?.parse().ok()
     }
 
     /// The same as Istio's documentation has it: the first that matches.
-    fn first(conditions: &[(usize, Condition)], parts: &Parts) -> Option<usize> {
+    fn first(conditions: &[(usize, MatchCondition)], parts: &Parts) -> Option<usize> {
         let header = |test: &HeaderMatch| {
             let value = parts.headers.get(test.name.as_str()).map(|value| value.to_str().unwrap());
             value.is_some_and(|value| match &test.test {
-                Test::Exact(expected) => expected == value,
-                Test::Present => true,
-                Test::Pattern(pattern) => matches(pattern, value),
+                ValueMatch::Exact(expected) => expected == value,
+                ValueMatch::Present => true,
+                ValueMatch::Pattern(pattern) => matches(pattern, value),
             })
         };
         let query = |test: &QueryMatch| {
             let wanted = format!("{}=1", test.name);
             parts.uri.query().unwrap_or_default().split('&').any(|pair| pair == wanted)
         };
-        let excepted = |exception: &Exception| match exception {
-            Exception::Header(one) => header(one),
-            Exception::Path(path) => path.as_str() == parts.uri.path(),
+        let excepted = |exception: &MatchException| match exception {
+            MatchException::Header(one) => header(one),
+            MatchException::Path(path) => path.as_str() == parts.uri.path(),
         };
-        let found = conditions.iter().find(|(_, Condition { test, exceptions, .. })| {
-            test.path.as_ref().is_none_or(|paths| paths.has(parts.uri.path()))
+        let found = conditions.iter().find(|(_, MatchCondition { test, exceptions, .. })| {
+            test.path.as_ref().is_none_or(|paths| paths.contains(parts.uri.path()))
                 && test.method.as_ref().is_none_or(|method| method.as_str() == parts.method.as_str())
                 && test.headers.iter().all(header)
                 && test.query.iter().all(query)
@@ -239,31 +244,33 @@ mod tests {
         found.map(|(rule, _)| *rule)
     }
 
-    fn any_path() -> impl Strategy<Value = Option<Paths>> {
+    fn any_path() -> impl Strategy<Value = Option<PathSet>> {
         let path = || "(/[ab]){1,2}".prop_map(|path| path.parse::<AbsolutePath>().unwrap());
         let pattern =
-            "(/[ab]){1,2}\\.\\*|\\.\\*/[ab]".prop_map(|pattern| Paths::Pattern(pattern.parse().unwrap()));
+            "(/[ab]){1,2}\\.\\*|\\.\\*/[ab]".prop_map(|pattern| PathSet::Pattern(pattern.parse().unwrap()));
         prop_oneof![
             Just(None),
-            path().prop_map(Paths::Exact).prop_map(Some),
-            path().prop_map(Paths::Below).prop_map(Some),
-            path().prop_map(Paths::Longer).prop_map(Some),
+            path().prop_map(PathSet::Exact).prop_map(Some),
+            path().prop_map(PathSet::Below).prop_map(Some),
+            path().prop_map(PathSet::Longer).prop_map(Some),
             pattern.prop_map(Some),
         ]
     }
 
     /// Headers by name, as Istio has them.
     fn any_headers(most: usize) -> impl Strategy<Value = Vec<HeaderMatch>> {
-        let test = prop_oneof![Just(Test::Present), "[12]".prop_map(Test::Exact)];
-        let header = |(name, test): (String, Test)| HeaderMatch { name: name.parse().unwrap(), test };
+        let test = prop_oneof![Just(ValueMatch::Present), "[12]".prop_map(ValueMatch::Exact)];
+        let header = |(name, test): (String, ValueMatch)| HeaderMatch { name: name.parse().unwrap(), test };
         prop::collection::btree_map("[xy]", test, 0..=most)
             .prop_map(move |all| all.into_iter().map(header).collect())
     }
 
-    fn any_condition() -> impl Strategy<Value = Condition> {
+    fn any_condition() -> impl Strategy<Value = MatchCondition> {
         let query = prop::option::of("[pq]").prop_map(|name| {
-            let query =
-                |name: String| QueryMatch { name: name.parse().unwrap(), test: Test::Exact("1".to_owned()) };
+            let query = |name: String| QueryMatch {
+                name: name.parse().unwrap(),
+                test: ValueMatch::Exact("1".to_owned()),
+            };
             name.into_iter().map(query).collect::<Vec<_>>()
         });
         let method = prop::option::of(prop::sample::select(vec!["GET", "POST"]));
@@ -272,9 +279,13 @@ mod tests {
         (any_path(), method, any_headers(2), query, without, except).prop_map(
             |(path, method, headers, query, without, except)| {
                 let method = method.map(|method| method.parse().unwrap());
-                let except = except.map(|path| Exception::Path(path.parse().unwrap()));
-                let exceptions = without.into_iter().map(Exception::Header).chain(except).collect();
-                Condition { port: None, test: Match { path, method, headers, query }, exceptions }
+                let except = except.map(|path| MatchException::Path(path.parse().unwrap()));
+                let exceptions = without.into_iter().map(MatchException::Header).chain(except).collect();
+                MatchCondition {
+                    port: None,
+                    test: ConvertedMatch { path, method, headers, query },
+                    exceptions,
+                }
             },
         )
     }
@@ -302,7 +313,7 @@ mod tests {
             requests in prop::collection::vec(any_request(), 1..10),
         ) {
             let conditions = rules.into_iter().enumerate().flat_map(|(rule, all)| all.into_iter().map(move |one| (rule, one)));
-            let conditions: Vec<(usize, Condition)> = conditions.collect();
+            let conditions: Vec<(usize, MatchCondition)> = conditions.collect();
             if let Some(routes) = compiled(&conditions) {
                 for parts in requests {
                     prop_assert_eq!(chosen(&routes, &parts), first(&conditions, &parts), "{:?} {:?}", parts, arrange(&conditions));
@@ -313,12 +324,14 @@ mod tests {
 
     #[test]
     fn rules_from_particular_to_general_stay_as_they_are() {
-        let path = |text: &str| Some(Paths::Exact(text.parse().unwrap()));
-        let particular =
-            Condition { test: Match { path: path("/a"), ..Match::default() }, ..Condition::default() };
-        let groups = arrange(&[(0, particular.clone()), (1, Condition::default())]).unwrap();
-        let expected = [(0, particular.test), (1, Match::default())];
-        let expected = expected.map(|(rule, test)| Group { rule: Some(rule), matches: vec![test] });
+        let path = |text: &str| Some(PathSet::Exact(text.parse().unwrap()));
+        let particular = MatchCondition {
+            test: ConvertedMatch { path: path("/a"), ..ConvertedMatch::default() },
+            ..MatchCondition::default()
+        };
+        let groups = arrange(&[(0, particular.clone()), (1, MatchCondition::default())]).unwrap();
+        let expected = [(0, particular.test), (1, ConvertedMatch::default())];
+        let expected = expected.map(|(rule, test)| MatchGroup { rule: Some(rule), matches: vec![test] });
         assert_eq!(groups, expected);
     }
 }

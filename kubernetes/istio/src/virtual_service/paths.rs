@@ -1,12 +1,12 @@
 //! Sets of paths, as matches of a route write them.
 
-use super::pattern::{beginning, escape, matches};
+use super::pattern::{escape, literal_prefix, matches};
 use causeway_model::route::{AbsolutePath, Pattern};
 use serde_json::{Value, json};
 
 /// Some paths.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Paths {
+pub(super) enum PathSet {
     /// This one.
     Exact(AbsolutePath),
     /// This one, which has no slash at its end, and all below it.
@@ -17,7 +17,7 @@ pub(super) enum Paths {
     Pattern(Pattern),
 }
 
-impl Paths {
+impl PathSet {
     /// As a route has it.
     pub(super) fn to_json(&self) -> Value {
         let (kind, value) = match self {
@@ -39,25 +39,25 @@ impl Paths {
     }
 
     /// Whether `path` is one of them.
-    pub(super) fn has(&self, path: &str) -> bool {
+    pub(super) fn contains(&self, path: &str) -> bool {
         match self {
             Self::Exact(exact) => exact.as_str() == path,
             Self::Below(above) => {
                 path.strip_prefix(above.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
             }
-            Self::Longer(start) => path
-                .strip_prefix(start.as_str())
+            Self::Longer(prefix) => path
+                .strip_prefix(prefix.as_str())
                 .is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/')),
             Self::Pattern(pattern) => matches(pattern, path),
         }
     }
 
     /// Some of these, among them all that are in `other`, too, in a form that counts at least as much as `other`. Nothing if there is none.
-    pub(super) fn shared(&self, other: &Self) -> Option<Self> {
-        use Paths::{Below, Exact, Longer};
+    pub(super) fn overlap(&self, other: &Self) -> Option<Self> {
+        use PathSet::{Below, Exact, Longer};
         match (self, other) {
-            (Exact(path), other) => other.has(path.as_str()).then(|| self.clone()),
-            (_, Exact(path)) => self.has(path.as_str()).then(|| other.clone()),
+            (Exact(path), other) => other.contains(path.as_str()).then(|| self.clone()),
+            (_, Exact(path)) => self.contains(path.as_str()).then(|| other.clone()),
             (Below(a) | Longer(a), Below(b) | Longer(b)) => {
                 if is_within(other, self, b.as_str()) {
                     return Some(other.clone());
@@ -65,7 +65,9 @@ impl Paths {
                 let whole = is_within(self, other, a.as_str()).then(|| self.clone());
                 whole.map(|paths| if other.rank() > paths.rank() { paths.as_pattern() } else { paths })
             }
-            _ if !(self.start().starts_with(&other.start()) || other.start().starts_with(&self.start())) => {
+            _ if !(self.known_prefix().starts_with(&other.known_prefix())
+                || other.known_prefix().starts_with(&self.known_prefix())) =>
+            {
                 None
             }
             _ => Some(self.as_pattern()),
@@ -77,7 +79,7 @@ impl Paths {
         let is_pattern = |paths: &Self| matches!(paths, Self::Pattern(_));
         let is_exact = |paths: &Self| matches!(paths, Self::Exact(_));
         let unknown = (is_pattern(self) || is_pattern(other)) && !is_exact(self) && !is_exact(other);
-        if unknown && self != other { None } else { self.shared(other) }
+        if unknown && self != other { None } else { self.overlap(other) }
     }
 
     /// All of them, as a regular expression.
@@ -94,22 +96,22 @@ impl Paths {
     }
 
     /// What all of them begin with in lower case, as far as it is known.
-    fn start(&self) -> String {
+    fn known_prefix(&self) -> String {
         match self {
             Self::Exact(path) | Self::Below(path) | Self::Longer(path) => path.as_str().to_ascii_lowercase(),
-            Self::Pattern(pattern) => beginning(pattern).to_ascii_lowercase(),
+            Self::Pattern(pattern) => literal_prefix(pattern).to_ascii_lowercase(),
         }
     }
 }
 
 /// Whether all of `inner`, which is written with `text`, are in `outer`. Neither is a regular expression.
-fn is_within(inner: &Paths, outer: &Paths, text: &str) -> bool {
+fn is_within(inner: &PathSet, outer: &PathSet, text: &str) -> bool {
     match inner {
         // what goes on in the last segment is below what is above that
-        Paths::Longer(_) if matches!(outer, Paths::Below(_)) => {
-            text.rsplit_once('/').is_some_and(|(above, _)| outer.has(above))
+        PathSet::Longer(_) if matches!(outer, PathSet::Below(_)) => {
+            text.rsplit_once('/').is_some_and(|(above, _)| outer.contains(above))
         }
-        _ => inner == outer || outer.has(text),
+        _ => inner == outer || outer.contains(text),
     }
 }
 
@@ -120,9 +122,9 @@ mod tests {
     #[test]
     fn what_two_sets_share_is_known() {
         let path = |text: &str| text.parse().unwrap();
-        let (below, longer) = (|text| Paths::Below(path(text)), |text| Paths::Longer(path(text)));
+        let (below, longer) = (|text| PathSet::Below(path(text)), |text| PathSet::Longer(path(text)));
         let (exact, pattern) =
-            (|text| Paths::Exact(path(text)), |text: &str| Paths::Pattern(text.parse().unwrap()));
+            (|text| PathSet::Exact(path(text)), |text: &str| PathSet::Pattern(text.parse().unwrap()));
         let rows = [
             (below("/a"), below("/a/b"), Some(below("/a/b"))),
             (below("/a/b"), below("/a"), Some(below("/a/b"))),
@@ -144,7 +146,7 @@ mod tests {
             (pattern("/a/[0-9]+"), below("/a"), Some(pattern("/a/[0-9]+"))),
         ];
         for (one, other, expected) in rows {
-            assert_eq!(one.shared(&other), expected, "{one:?} {other:?}");
+            assert_eq!(one.overlap(&other), expected, "{one:?} {other:?}");
         }
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn matches(pattern: &Pattern, text: &str) -> bool {
 }
 
 /// Letters that everything begins with that `pattern` matches, whatever their case is, as far as that is easily seen.
-pub(super) fn beginning(pattern: &Pattern) -> String {
+pub(super) fn literal_prefix(pattern: &Pattern) -> String {
     let mut found = String::new();
     let mut rest = pattern.as_str().strip_prefix("(?i)").unwrap_or(pattern.as_str()).chars();
     if pattern.as_str().contains('|') {
@@ -77,7 +77,7 @@ mod tests {
             (r"/a\d", "/a"),
         ];
         for (text, expected) in rows {
-            assert_eq!(beginning(&pattern(text).unwrap()), expected, "{text}");
+            assert_eq!(literal_prefix(&pattern(text).unwrap()), expected, "{text}");
         }
         assert!(pattern("(").is_err() && pattern("").is_err());
     }
@@ -88,7 +88,7 @@ mod tests {
             let escaped = pattern(&escape(&text)).unwrap();
             prop_assert!(matches(&escaped, &text));
             prop_assert_eq!(matches(&escaped, &other), text == other);
-            prop_assert_eq!(beginning(&escaped).is_empty(), text.contains('|'));
+            prop_assert_eq!(literal_prefix(&escaped).is_empty(), text.contains('|'));
         }
     }
 }

@@ -1,26 +1,31 @@
 //! `timeout` and `retries` of a rule.
 
-use crate::duration::{Time, time};
-use crate::fields::Fields;
-use crate::finding::Findings;
-use causeway_model::route::Span;
+use crate::duration::{IstioDuration, parse_duration};
+use crate::fields::UnreadFields;
+use crate::finding::ObjectFindings;
+use causeway_model::route::RouteDuration;
 use serde_json::{Map, Value, json};
 
 /// The most further tries of a route.
 const MAX_ATTEMPTS: u64 = 10;
 /// What Istio tries again when a VirtualService does not say.
-const USUAL: &str = "connect-failure,refused-stream,unavailable,cancelled";
+const DEFAULT_RETRY_ON: &str = "connect-failure,refused-stream,unavailable,cancelled";
 
 /// Adds `timeouts` and `retry` to `rule`.
-pub(super) fn limits(fields: &mut Fields<'_>, rule: &mut Map<String, Value>, findings: &mut Findings<'_>) {
+pub(super) fn limits(
+    fields: &mut UnreadFields<'_>,
+    rule: &mut Map<String, Value>,
+    findings: &mut ObjectFindings<'_>,
+) {
     let mut timeouts = Map::new();
     let request = span(fields, "timeout", findings);
     timeouts.extend(request.map(|span| ("request".to_owned(), json!(span))));
     if let Some(mut retries) = fields.fields("retries", findings) {
-        let each = span(&mut retries, "perTryTimeout", findings);
+        let per_attempt = span(&mut retries, "perTryTimeout", findings);
         // a try cannot take longer than all of them
-        let each = each.filter(|each| request.is_none_or(|request| *each < request));
-        timeouts.extend(each.map(|span| ("backendRequest".to_owned(), json!(span))));
+        let per_attempt =
+            per_attempt.filter(|per_attempt| request.is_none_or(|request| *per_attempt < request));
+        timeouts.extend(per_attempt.map(|span| ("backendRequest".to_owned(), json!(span))));
         rule.extend(retry(retries, findings).map(|retry| ("retry".to_owned(), retry)));
     }
     if !timeouts.is_empty() {
@@ -29,14 +34,18 @@ pub(super) fn limits(fields: &mut Fields<'_>, rule: &mut Map<String, Value>, fin
 }
 
 /// A time; nothing for one of zero, which is no limit.
-pub(super) fn span(fields: &mut Fields<'_>, name: &str, findings: &mut Findings<'_>) -> Option<Span> {
+pub(super) fn span(
+    fields: &mut UnreadFields<'_>,
+    name: &str,
+    findings: &mut ObjectFindings<'_>,
+) -> Option<RouteDuration> {
     let text = fields.text(name, findings)?;
-    match time(text) {
-        Some(Time::Span(span)) => Some(span),
-        Some(Time::None) => None,
+    match parse_duration(text) {
+        Some(IstioDuration::Span(span)) => Some(span),
+        Some(IstioDuration::None) => None,
         None => {
             findings.refuse(
-                &fields.at(name),
+                &fields.path_of(name),
                 &Value::from(text),
                 "write whole milliseconds up to 24h, for example 1.5s",
             );
@@ -45,17 +54,21 @@ pub(super) fn span(fields: &mut Fields<'_>, name: &str, findings: &mut Findings<
     }
 }
 
-fn retry(mut fields: Fields<'_>, findings: &mut Findings<'_>) -> Option<Value> {
+fn retry(mut fields: UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> Option<Value> {
     let attempts = fields.number("attempts", findings).unwrap_or_default();
-    let path = fields.at("attempts");
-    let causes = fields.text("retryOn", findings).filter(|causes| !causes.is_empty()).unwrap_or(USUAL);
-    let mut causes = Causes::read(causes, &fields.at("retryOn"), findings);
+    let path = fields.path_of("attempts");
+    let causes =
+        fields.text("retryOn", findings).filter(|causes| !causes.is_empty()).unwrap_or(DEFAULT_RETRY_ON);
+    let mut causes = IstioRetryOn::read(causes, &fields.path_of("retryOn"), findings);
     if let Some(backoff) = span(&mut fields, "backoff", findings) {
         causes.retry.insert("backoff".to_owned(), json!(backoff));
         // which doubles with each try, up to ten times the first in Istio
         let most = backoff.get().saturating_mul(10).as_millis();
         causes.retry.extend(
-            format!("{most}ms").parse::<Span>().ok().map(|most| ("maxBackoff".to_owned(), json!(most))),
+            format!("{most}ms")
+                .parse::<RouteDuration>()
+                .ok()
+                .map(|most| ("maxBackoff".to_owned(), json!(most))),
         );
     }
     for (_, path, value) in fields.rest() {
@@ -82,15 +95,15 @@ fn retry(mut fields: Fields<'_>, findings: &mut Findings<'_>) -> Option<Value> {
 
 /// What is tried again.
 #[derive(Default)]
-struct Causes {
+struct IstioRetryOn {
     on: Vec<&'static str>,
     codes: Vec<u16>,
     grpc: Vec<String>,
     retry: Map<String, Value>,
 }
 
-impl Causes {
-    fn read(text: &str, path: &str, findings: &mut Findings<'_>) -> Self {
+impl IstioRetryOn {
+    fn read(text: &str, path: &str, findings: &mut ObjectFindings<'_>) -> Self {
         let mut causes = Self::default();
         for cause in text.split(',').map(str::trim) {
             match cause {
@@ -119,8 +132,8 @@ impl Causes {
             return None;
         }
         // Istio repeats requests whatever their method is
-        let acted = self.on.iter().any(|cause| !matches!(*cause, "connect-failure" | "refused"));
-        if acted || !self.codes.is_empty() {
+        let may_be_processed = self.on.iter().any(|cause| !matches!(*cause, "connect-failure" | "refused"));
+        if may_be_processed || !self.codes.is_empty() {
             self.retry.insert("idempotent".to_owned(), true.into());
         }
         self.retry.insert("on".to_owned(), json!(self.on));

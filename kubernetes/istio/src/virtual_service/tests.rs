@@ -1,7 +1,7 @@
 //! Rules of VirtualServices and those of routes.
 
-use crate::finding::Effect;
-use crate::{Conversion, Settings, convert};
+use crate::finding::FindingEffect;
+use crate::{Conversion, IstioSettings, convert};
 use serde_json::{Value, json};
 
 fn object(spec: &Value) -> Value {
@@ -20,7 +20,7 @@ fn service(name: &str, selector: &Value, ports: &[u16]) -> Value {
 }
 
 fn converted(http: &Value) -> Conversion {
-    convert(&[object(&json!({ "hosts": ["orders"], "http": http }))], &Settings::default())
+    convert(&[object(&json!({ "hosts": ["orders"], "http": http }))], &IstioSettings::default())
 }
 
 /// The rules of the only route.
@@ -182,9 +182,9 @@ fn a_subset_is_a_service_with_its_labels() {
     });
     let mut manifests = vec![object(&json!({ "hosts": ["orders"], "http": http })), rule];
     let missing = |manifests: &[Value]| {
-        let conversion = convert(manifests, &Settings::default());
+        let conversion = convert(manifests, &IstioSettings::default());
         assert!(conversion.documents.is_empty());
-        conversion.findings.last().map(|finding| finding.instead.clone()).unwrap_or_default()
+        conversion.findings.last().map(|finding| finding.advice.clone()).unwrap_or_default()
     };
     assert!(missing(&manifests[..1]).contains("DestinationRule"));
     assert!(missing(&manifests).contains("kubectl -n shop get services"));
@@ -194,7 +194,7 @@ fn a_subset_is_a_service_with_its_labels() {
         missing(&manifests).contains(r#"create orders-v2 with the selector {"app":"orders","version":"v2"}"#)
     );
     manifests.push(service("orders-two", &json!({ "app": "orders", "version": "v2" }), &[80]));
-    let conversion = convert(&manifests, &Settings::default());
+    let conversion = convert(&manifests, &IstioSettings::default());
     assert_eq!(conversion.findings, []);
     let expected =
         json!([{ "name": "orders-v1.shop", "weight": 90 }, { "name": "orders-two.shop", "weight": 10 }]);
@@ -206,11 +206,11 @@ fn rules_for_one_port_are_a_route_for_it() {
     let http =
         json!([led(json!({ "match": [{ "port": 81 }], "timeout": "1s" })), led(json!({ "timeout": "2s" }))]);
     let spec = json!({ "hosts": ["orders"], "http": http });
-    let alone = convert(&[object(&spec)], &Settings::default());
-    assert_eq!((alone.documents.len(), alone.findings[0].effect), (0, Effect::Refused));
+    let alone = convert(&[object(&spec)], &IstioSettings::default());
+    assert_eq!((alone.documents.len(), alone.findings[0].effect), (0, FindingEffect::Refused));
 
     let known = [object(&spec), service("orders", &json!({ "app": "orders" }), &[80, 81, 82])];
-    let documents = convert(&known, &Settings::default()).documents;
+    let documents = convert(&known, &IstioSettings::default()).documents;
     let shown: Vec<Value> = documents
         .iter()
         .map(|document| {
@@ -229,7 +229,7 @@ fn rules_for_one_port_are_a_route_for_it() {
 
     let tcp = json!([{ "match": [{ "port": 27017 }], "route": [{ "destination": { "host": "backup", "port": { "number": 5555 } } }] }]);
     let documents =
-        convert(&[object(&json!({ "hosts": ["mongo"], "tcp": tcp }))], &Settings::default()).documents;
+        convert(&[object(&json!({ "hosts": ["mongo"], "tcp": tcp }))], &IstioSettings::default()).documents;
     let expected = json!({
         "parentRefs": [{ "name": "mongo.shop", "port": 27017 }], "rules": [{ "backendRefs": [{ "name": "backup.shop", "port": 5555 }] }],
     });
@@ -255,7 +255,7 @@ fn what_would_send_requests_elsewhere_is_refused() {
     for (rule, path) in rows {
         let conversion = converted(&json!([rule]));
         assert_eq!(conversion.documents, [], "{rule}");
-        let refused = conversion.findings.iter().find(|finding| finding.effect == Effect::Refused);
+        let refused = conversion.findings.iter().find(|finding| finding.effect == FindingEffect::Refused);
         assert_eq!(
             refused.map(|finding| finding.path.clone()),
             Some(format!("spec.http[0].{path}")),
@@ -263,7 +263,7 @@ fn what_would_send_requests_elsewhere_is_refused() {
         );
     }
     let ingress = json!({ "hosts": ["orders"], "gateways": ["web"], "http": [led(json!({}))] });
-    assert_eq!(convert(&[object(&ingress)], &Settings::default()).documents, []);
+    assert_eq!(convert(&[object(&ingress)], &IstioSettings::default()).documents, []);
 }
 
 #[test]
@@ -275,7 +275,7 @@ fn what_changes_nothing_else_is_left_out() {
     let [finding] = &conversion.findings[..] else { panic!("{conversion:?}") };
     assert_eq!(
         (finding.path.as_str(), finding.effect),
-        ("spec.http[0].corsPolicy.allowOrigins[0].regex", Effect::LeftOut)
+        ("spec.http[0].corsPolicy.allowOrigins[0].regex", FindingEffect::LeftOut)
     );
 }
 

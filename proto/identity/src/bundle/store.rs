@@ -1,6 +1,6 @@
 //! The bundles that a process believes now: its own cluster's and its linked clusters'.
 
-use super::Revoked;
+use super::RevocationIndex;
 use crate::{IdentityError, TrustBundle, fingerprint};
 use arc_swap::ArcSwap;
 use causeway_model::TrustDomain;
@@ -13,30 +13,30 @@ use tokio::sync::watch;
 /// A shared set of trust bundles, one per trust domain. Clones are the same set; reads take no lock, and a handshake
 /// that has begun keeps the bundle it found.
 #[derive(Clone, Default)]
-pub struct BundleStore(Arc<Shared>);
+pub struct BundleStore(Arc<BundleStoreInner>);
 
-type Entries = BTreeMap<TrustDomain, Arc<Entry>>;
+type BundleMap = BTreeMap<TrustDomain, Arc<CompiledBundle>>;
 
 #[derive(Default)]
-struct Shared {
-    entries: ArcSwap<Entries>,
+struct BundleStoreInner {
+    entries: ArcSwap<BundleMap>,
     /// How often the set has changed. Written only under the sender's own lock, which thereby orders writers.
     changes: watch::Sender<u64>,
 }
 
 /// A bundle with its roots and revocations compiled.
-pub(crate) struct Entry {
+pub(crate) struct CompiledBundle {
     bundle: Arc<TrustBundle>,
     /// In the order of the bundle's roots.
     pub(crate) anchors: Vec<TrustAnchor<'static>>,
     /// SHA-256 of the roots, in the same order.
     pub(crate) fingerprints: Vec<[u8; 32]>,
-    pub(crate) revoked: Revoked,
+    pub(crate) revoked: RevocationIndex,
 }
 
-impl Entry {
+impl CompiledBundle {
     fn compile(bundle: TrustBundle) -> Result<(TrustDomain, Arc<Self>), IdentityError> {
-        let (anchors, revoked) = (bundle.anchors()?, Revoked::compile(&bundle)?);
+        let (anchors, revoked) = (bundle.anchors()?, RevocationIndex::compile(&bundle)?);
         let fingerprints = bundle.roots.iter().map(|root| fingerprint(root)).collect();
         let domain = bundle.trust_domain.clone();
         Ok((domain, Arc::new(Self { bundle: Arc::new(bundle), anchors, fingerprints, revoked })))
@@ -55,7 +55,7 @@ impl BundleStore {
     /// [`IdentityError::Bundle`] if its fields were changed to something that [`TrustBundle::new`] or
     /// [`TrustBundle::with_revoked`] refuses; the store stays as it was.
     pub fn set(&self, bundle: TrustBundle) -> Result<(), IdentityError> {
-        let (domain, entry) = Entry::compile(bundle)?;
+        let (domain, entry) = CompiledBundle::compile(bundle)?;
         self.update(|entries| {
             entries.insert(domain, entry);
         });
@@ -74,7 +74,7 @@ impl BundleStore {
     /// # Errors
     /// As [`BundleStore::set`]; then nothing is replaced.
     pub fn replace_all(&self, bundles: Vec<TrustBundle>) -> Result<(), IdentityError> {
-        let new = bundles.into_iter().map(Entry::compile).collect::<Result<Entries, _>>()?;
+        let new = bundles.into_iter().map(CompiledBundle::compile).collect::<Result<BundleMap, _>>()?;
         self.update(|entries| *entries = new);
         Ok(())
     }
@@ -84,18 +84,18 @@ impl BundleStore {
         *self.0.changes.borrow()
     }
 
-    /// Tells of changes: holds the [`generation`](Self::generation), which is raised once a change can be seen here. Who
-    /// watches a connection asks for this first and for its [`standing`](Self::standing) then, so that no change falls
-    /// between.
+    /// Tells of changes: holds the [`generation`](Self::generation), which is raised once a change
+    /// can be seen here. Who watches a connection asks for this first and for its
+    /// [`peer_trust`](Self::standing) then, so that no change falls between.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.0.changes.subscribe()
     }
 
     /// Applies `change`; whether anything is different then.
-    fn update(&self, change: impl FnOnce(&mut Entries)) -> bool {
+    fn update(&self, change: impl FnOnce(&mut BundleMap)) -> bool {
         self.0.changes.send_if_modified(|generation| {
             let before = self.0.entries.load_full();
-            let mut after = Entries::clone(&before);
+            let mut after = BundleMap::clone(&before);
             change(&mut after);
             let same =
                 before.values().map(|entry| &entry.bundle).eq(after.values().map(|entry| &entry.bundle));
@@ -117,7 +117,7 @@ impl BundleStore {
         self.0.entries.load().keys().cloned().collect()
     }
 
-    pub(crate) fn entry(&self, trust_domain: &TrustDomain) -> Option<Arc<Entry>> {
+    pub(crate) fn entry(&self, trust_domain: &TrustDomain) -> Option<Arc<CompiledBundle>> {
         self.0.entries.load().get(trust_domain).cloned()
     }
 }

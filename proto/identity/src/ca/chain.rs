@@ -1,8 +1,8 @@
 //! The certificates that a CA signs under, checked before anything is signed: a mistake in them would otherwise show only at the
 //! handshakes of others.
 
-use crate::cert::Facts;
-use crate::{IdentityError, MAX_CHAIN, timestamp};
+use crate::cert::CertInfo;
+use crate::{IdentityError, MAX_CHAIN_LEN, timestamp};
 use causeway_model::TrustDomain;
 use std::time::SystemTime;
 use x509_parser::certificate::X509Certificate;
@@ -10,47 +10,48 @@ use x509_parser::extensions::{GeneralName, GeneralSubtree};
 use x509_parser::prelude::FromDer;
 
 /// The most certificates between an SVID and its root: gateways present the SVID and the root beside them.
-pub(super) const MAX_INTERMEDIATES: usize = MAX_CHAIN - 2;
+pub(super) const MAX_INTERMEDIATES: usize = MAX_CHAIN_LEN - 2;
 
 /// The certificate of a chain that ends first.
-pub(super) struct Ending {
+pub(super) struct ChainExpiry {
     pub(super) at: SystemTime,
     /// Which one, in words.
-    pub(super) whose: String,
+    pub(super) label: String,
 }
 
 /// One certificate of the chain.
-struct Link<'a> {
+struct ChainCert<'a> {
     /// Which one, in words.
     label: String,
-    facts: Facts,
+    facts: CertInfo,
     cert: X509Certificate<'a>,
 }
 
-impl<'a> Link<'a> {
-    fn parse(place: &str, der: &'a [u8]) -> Result<Self, IdentityError> {
-        let facts = Facts::parse(der).map_err(|cause| refused(format!("{place}: {cause}")))?;
-        let (_, cert) = X509Certificate::from_der(der).map_err(|e| refused(format!("{place}: {e}")))?;
+impl<'a> ChainCert<'a> {
+    fn parse(position: &str, der: &'a [u8]) -> Result<Self, IdentityError> {
+        let facts = CertInfo::parse(der).map_err(|cause| chain_error(format!("{position}: {cause}")))?;
+        let (_, cert) =
+            X509Certificate::from_der(der).map_err(|e| chain_error(format!("{position}: {e}")))?;
         let name = cert.subject().to_string();
-        let label = if name.is_empty() { place.to_owned() } else { format!("{place} ({name})") };
+        let label = if name.is_empty() { position.to_owned() } else { format!("{position} ({name})") };
         Ok(Self { label, facts, cert })
     }
 
     fn error(&self, cause: impl std::fmt::Display) -> IdentityError {
-        refused(format!("{}: {cause}", self.label))
+        chain_error(format!("{}: {cause}", self.label))
     }
 
     fn check(&self, trust_domain: &TrustDomain, below: usize, now: SystemTime) -> Result<(), IdentityError> {
         self.check_authority(trust_domain, below)?;
         self.check_usage()?;
-        check_names(&self.cert, trust_domain).map_err(|cause| self.error(cause))?;
+        check_name_constraints(&self.cert, trust_domain).map_err(|cause| self.error(cause))?;
         let (from, to) = (self.facts.not_before, self.facts.not_after);
         if now < from {
-            let (from, now) = (timestamp::show(from), timestamp::show(now));
+            let (from, now) = (timestamp::to_rfc3339(from), timestamp::to_rfc3339(now));
             return Err(self.error(format!("it is valid only from {from}, and it is {now}")));
         }
         if now >= to {
-            let (to, now) = (timestamp::show(to), timestamp::show(now));
+            let (to, now) = (timestamp::to_rfc3339(to), timestamp::to_rfc3339(now));
             return Err(self.error(format!("it expired at {to}, and it is {now}")));
         }
         Ok(())
@@ -58,7 +59,7 @@ impl<'a> Link<'a> {
 
     /// That it is a CA of this trust domain or of none, which may have `below` CAs under it.
     fn check_authority(&self, trust_domain: &TrustDomain, below: usize) -> Result<(), IdentityError> {
-        match self.facts.authority().map_err(|cause| self.error(cause))? {
+        match self.facts.ca_trust_domain().map_err(|cause| self.error(cause))? {
             Some(named) if named != *trust_domain => {
                 return Err(
                     self.error(format!("it is of trust domain {named}, and the cluster's is {trust_domain}"))
@@ -143,27 +144,27 @@ pub(super) fn check(
     root: &[u8],
     public_key: &[u8],
     now: SystemTime,
-) -> Result<Ending, IdentityError> {
+) -> Result<ChainExpiry, IdentityError> {
     if chain.len() > MAX_INTERMEDIATES {
         let count = chain.len();
-        return Err(refused(format!(
+        return Err(chain_error(format!(
             "{count} between SVIDs and root, at most {MAX_INTERMEDIATES} are accepted"
         )));
     }
     let numbered =
-        chain.iter().enumerate().map(|(n, der)| Link::parse(&format!("certificate {}", n + 1), der));
-    let links = numbered.chain([Link::parse("the root", root)]).collect::<Result<Vec<_>, _>>()?;
+        chain.iter().enumerate().map(|(n, der)| ChainCert::parse(&format!("certificate {}", n + 1), der));
+    let links = numbered.chain([ChainCert::parse("the root", root)]).collect::<Result<Vec<_>, _>>()?;
     for (below, link) in links.iter().enumerate() {
         link.check(trust_domain, below, now)?;
         if let Some(issuer) = links.get(below + 1) {
             link.check_signed_by(issuer)?;
         }
     }
-    let signer = links.first().ok_or_else(|| refused("there is none".into()))?;
+    let signer = links.first().ok_or_else(|| chain_error("there is none".into()))?;
     signer.check_subject()?;
     if signer.facts.spki != public_key {
         return Err(match links.iter().find(|link| link.facts.spki == public_key) {
-            Some(other) => refused(format!(
+            Some(other) => chain_error(format!(
                 "the private key is that of {}, and SVIDs are to be signed by that of {}",
                 other.label, signer.label
             )),
@@ -171,12 +172,12 @@ pub(super) fn check(
         });
     }
     let first = links.iter().min_by_key(|link| link.facts.not_after).unwrap_or(signer);
-    Ok(Ending { at: first.facts.not_after, whose: first.label.clone() })
+    Ok(ChainExpiry { at: first.facts.not_after, label: first.label.clone() })
 }
 
 /// That name constraints let SVIDs of `trust_domain` pass. webpki, which every verifier of the mesh uses, refuses all
 /// certificates below constraints on URIs and on directory names.
-fn check_names(cert: &X509Certificate<'_>, trust_domain: &TrustDomain) -> Result<(), String> {
+fn check_name_constraints(cert: &X509Certificate<'_>, trust_domain: &TrustDomain) -> Result<(), String> {
     let names = cert.name_constraints().map_err(|e| format!("its name constraints are malformed: {e}"))?;
     let Some(names) = names.map(|names| names.value) else { return Ok(()) };
     let permitted = names.permitted_subtrees.as_deref().unwrap_or_default();
@@ -220,7 +221,7 @@ fn check_names(cert: &X509Certificate<'_>, trust_domain: &TrustDomain) -> Result
 }
 
 /// Whether a certificate is its own issuer.
-pub(super) fn self_signed(der: &[u8]) -> bool {
+pub(super) fn is_self_signed(der: &[u8]) -> bool {
     X509Certificate::from_der(der).is_ok_and(|(_, cert)| {
         cert.subject().as_raw() == cert.issuer().as_raw() && cert.verify_signature(None).is_ok()
     })
@@ -232,7 +233,7 @@ pub(super) fn subject(der: &[u8]) -> String {
         .map_or_else(|_| "unreadable".into(), |(_, cert)| cert.subject().to_string())
 }
 
-pub(super) fn refused(cause: String) -> IdentityError {
+pub(super) fn chain_error(cause: String) -> IdentityError {
     IdentityError::CaChain { cause }
 }
 

@@ -11,18 +11,18 @@ use std::sync::Arc;
 use zeroize::{Zeroize, Zeroizing};
 
 /// The longest text that is searched for a key, in bytes.
-const MAX_TEXT: usize = 64 * 1024;
+const MAX_PEM_LEN: usize = 64 * 1024;
 
 /// A CA's private key: ECDSA on P-256 or P-384, or Ed25519. Clones share one key; it is wiped when the last one goes.
 /// `Debug` shows no key.
 #[derive(Clone)]
 pub struct CaKey {
-    signing: Signing,
+    signing: CaKeyPair,
     pkcs8: Arc<Zeroizing<Vec<u8>>>,
 }
 
 #[derive(Clone)]
-enum Signing {
+enum CaKeyPair {
     Ecdsa(Arc<EcdsaKeyPair>, &'static SignatureAlgorithm),
     Ed25519(Arc<Ed25519KeyPair>),
 }
@@ -35,12 +35,12 @@ impl CaKey {
     pub fn from_der(der: &[u8]) -> Result<Self, IdentityError> {
         for (curve, name) in tls::CA_ECDSA {
             let Ok(key) = EcdsaKeyPair::from_private_key_der(curve, der) else { continue };
-            let pkcs8 = key.to_pkcs8v1().map_err(|_| crypto())?.as_ref().to_vec();
-            return Ok(Self::new(Signing::Ecdsa(Arc::new(key), name), pkcs8));
+            let pkcs8 = key.to_pkcs8v1().map_err(|_| crypto_error())?.as_ref().to_vec();
+            return Ok(Self::new(CaKeyPair::Ecdsa(Arc::new(key), name), pkcs8));
         }
         match Ed25519KeyPair::from_pkcs8(der) {
-            Ok(key) => Ok(Self::new(Signing::Ed25519(Arc::new(key)), der.to_vec())),
-            Err(_) => Err(refused(kind(der))),
+            Ok(key) => Ok(Self::new(CaKeyPair::Ed25519(Arc::new(key)), der.to_vec())),
+            Err(_) => Err(key_error(describe_unsupported_key(der))),
         }
     }
 
@@ -49,19 +49,22 @@ impl CaKey {
     /// # Errors
     /// [`IdentityError::CaKey`] if there is none or more than one, if it is encrypted, and as [`CaKey::from_der`].
     pub fn from_pem(text: &str) -> Result<Self, IdentityError> {
-        if text.len() > MAX_TEXT {
-            return Err(refused(format!("its text has {} bytes, at most {MAX_TEXT} are read", text.len())));
+        if text.len() > MAX_PEM_LEN {
+            return Err(key_error(format!(
+                "its text has {} bytes, at most {MAX_PEM_LEN} are read",
+                text.len()
+            )));
         }
         if text.contains("ENCRYPTED") {
-            return Err(refused("it is encrypted; decrypt it with `openssl pkey -in KEY -out DECRYPTED`"));
+            return Err(key_error("it is encrypted; decrypt it with `openssl pkey -in KEY -out DECRYPTED`"));
         }
         let keys = PrivateKeyDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
-        let mut keys = keys.map_err(|e| refused(crate::svid::pem_error(&e)))?;
+        let mut keys = keys.map_err(|e| key_error(crate::svid::pem_error(&e)))?;
         let result = match keys.as_slice() {
-            [] => Err(refused("its text has no block BEGIN PRIVATE KEY or BEGIN EC PRIVATE KEY")),
-            [PrivateKeyDer::Pkcs1(_)] => Err(refused("it is an RSA key")),
+            [] => Err(key_error("its text has no block BEGIN PRIVATE KEY or BEGIN EC PRIVATE KEY")),
+            [PrivateKeyDer::Pkcs1(_)] => Err(key_error("it is an RSA key")),
             [key] => Self::from_der(key.secret_der()),
-            more => Err(refused(format!("its text has {} private keys, and must have one", more.len()))),
+            more => Err(key_error(format!("its text has {} private keys, and must have one", more.len()))),
         };
         keys.iter_mut().for_each(Zeroize::zeroize);
         result
@@ -77,7 +80,7 @@ impl CaKey {
         CaSigner(self).subject_public_key_info()
     }
 
-    fn new(signing: Signing, pkcs8: Vec<u8>) -> Self {
+    fn new(signing: CaKeyPair, pkcs8: Vec<u8>) -> Self {
         Self { signing, pkcs8: Arc::new(Zeroizing::new(pkcs8)) }
     }
 }
@@ -85,7 +88,7 @@ impl CaKey {
 impl From<&KeyPair> for CaKey {
     fn from(key: &KeyPair) -> Self {
         Self {
-            signing: Signing::Ecdsa(key.shared(), tls::certificate_signature()),
+            signing: CaKeyPair::Ecdsa(key.shared(), tls::certificate_signature()),
             pkcs8: Arc::new(key.pkcs8()),
         }
     }
@@ -103,15 +106,15 @@ pub(super) struct CaSigner<'a>(pub(super) &'a CaKey);
 impl PublicKeyData for CaSigner<'_> {
     fn der_bytes(&self) -> &[u8] {
         match &self.0.signing {
-            Signing::Ecdsa(key, _) => key.public_key().as_ref(),
-            Signing::Ed25519(key) => key.public_key().as_ref(),
+            CaKeyPair::Ecdsa(key, _) => key.public_key().as_ref(),
+            CaKeyPair::Ed25519(key) => key.public_key().as_ref(),
         }
     }
 
     fn algorithm(&self) -> &'static SignatureAlgorithm {
         match &self.0.signing {
-            Signing::Ecdsa(_, name) => name,
-            Signing::Ed25519(_) => tls::ed25519_signature(),
+            CaKeyPair::Ecdsa(_, name) => name,
+            CaKeyPair::Ed25519(_) => tls::ed25519_signature(),
         }
     }
 }
@@ -119,11 +122,11 @@ impl PublicKeyData for CaSigner<'_> {
 impl SigningKey for CaSigner<'_> {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
         match &self.0.signing {
-            Signing::Ecdsa(key, _) => {
+            CaKeyPair::Ecdsa(key, _) => {
                 let signature = key.sign(&SystemRandom::new(), message);
                 Ok(signature.map_err(|_| rcgen::Error::RingUnspecified)?.as_ref().to_vec())
             }
-            Signing::Ed25519(key) => {
+            CaKeyPair::Ed25519(key) => {
                 let signature = key.try_sign(message);
                 Ok(signature.map_err(|_| rcgen::Error::RingUnspecified)?.as_ref().to_vec())
             }
@@ -132,7 +135,7 @@ impl SigningKey for CaSigner<'_> {
 }
 
 /// What a key that cannot be used seems to be.
-fn kind(der: &[u8]) -> &'static str {
+fn describe_unsupported_key(der: &[u8]) -> &'static str {
     // object identifiers, which stand near the beginning of a PKCS#8 document and near either end of a SEC1 one
     const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
     const P521: &[u8] = &[0x2b, 0x81, 0x04, 0x00, 0x23];
@@ -146,11 +149,11 @@ fn kind(der: &[u8]) -> &'static str {
     }
 }
 
-fn refused(cause: impl Into<String>) -> IdentityError {
+fn key_error(cause: impl Into<String>) -> IdentityError {
     IdentityError::CaKey { cause: cause.into() }
 }
 
-fn crypto() -> IdentityError {
+fn crypto_error() -> IdentityError {
     IdentityError::Crypto { what: "store a key" }
 }
 
@@ -211,7 +214,7 @@ mod tests {
         assert!(cause(&block("CERTIFICATE", b"junk")).contains("no block"));
         assert!(cause("-----BEGIN PRIVATE KEY-----\nAAAA\n").contains("END PRIVATE KEY"));
         assert!(cause("").contains("no block"));
-        assert!(cause(&"x".repeat(MAX_TEXT + 1)).contains("65537 bytes"));
+        assert!(cause(&"x".repeat(MAX_PEM_LEN + 1)).contains("65537 bytes"));
         let key = block("PRIVATE KEY", &KeyPair::generate().unwrap().pkcs8());
         assert!(cause(&format!("{key}{key}")).contains("2 private keys"));
     }

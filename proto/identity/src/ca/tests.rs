@@ -58,7 +58,7 @@ fn an_svid_has_the_given_name_and_nothing_of_the_request() {
     let mut asked = CertificateParams::new(vec!["admin.example".to_owned()]).unwrap();
     asked.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     asked.distinguished_name.push(DnType::CommonName, "root");
-    let csr = asked.serialize_request(&crate::key::Signer(&key)).unwrap();
+    let csr = asked.serialize_request(&crate::key::KeyPairSigner(&key)).unwrap();
     let chain = ca.sign_svid(csr.der(), &gateway(&ca), now(), HOUR).unwrap();
     let (_, leaf) = X509Certificate::from_der(&chain[0]).unwrap();
     let names = &leaf.subject_alternative_name().unwrap().unwrap().value.general_names;
@@ -108,7 +108,7 @@ fn nothing_outlives_the_root() {
     let csr = KeyPair::generate().unwrap().csr().unwrap();
     let late = now() + ROOT_TTL - HOUR;
     let chain = ca.sign_svid(&csr, &gateway(&ca), late, 24 * HOUR).unwrap();
-    assert_eq!(Facts::parse(&chain[0]).unwrap().not_after, ca.expires());
+    assert_eq!(CertInfo::parse(&chain[0]).unwrap().not_after, ca.expires());
     for (when, ttl) in [(ca.expires(), HOUR), (now(), Duration::ZERO)] {
         assert_eq!(ca.sign_svid(&csr, &gateway(&ca), when, ttl).unwrap_err().reason(), "bad-lifetime");
     }
@@ -140,7 +140,7 @@ fn web_names_are_checked() {
         ca.sign_web(&csr, &names, now(), HOUR)
     };
     let chain = sign(&["localhost", "admin.iad.example", "::1", "10.0.0.1"]).unwrap();
-    assert!(Facts::parse(&chain[0]).unwrap().svid().is_err_and(|e| e.contains("0 URI names")));
+    assert!(CertInfo::parse(&chain[0]).unwrap().svid_id().is_err_and(|e| e.contains("0 URI names")));
     for bad in [&[][..], &["a b"], &["spiffe://iad.mesh/x"], &["host:443"], &[""], &["a"; 65]] {
         assert_eq!(sign(bad).unwrap_err().reason(), "bad-web-name", "{bad:?}");
     }

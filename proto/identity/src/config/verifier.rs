@@ -1,8 +1,8 @@
 //! The rules of `verify` as rustls calls them.
 
 use super::ClientAuth;
-use super::refusal::to_tls;
-use crate::{BundleStore, ServerRule, Usage, timestamp, tls, verify_chain, verify_server};
+use super::handshake_error::to_tls;
+use crate::{BundleStore, CertUsage, ServerRule, timestamp, tls, verify_chain, verify_server};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
@@ -59,7 +59,7 @@ impl ServerCertVerifier for ServerVerifier {
         _cert: &CertificateDer<'_>,
         _signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(not_tls12())
+        Err(tls12_unsupported())
     }
 
     fn verify_tls13_signature(
@@ -92,7 +92,7 @@ impl ClientCertVerifier for ClientVerifier {
         rest: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        verify_chain(&self.bundles, &chain(leaf, rest), Usage::Client, timestamp::from_tls(now))
+        verify_chain(&self.bundles, &chain(leaf, rest), CertUsage::Client, timestamp::from_tls(now))
             .map_err(to_tls)?;
         Ok(ClientCertVerified::assertion())
     }
@@ -103,7 +103,7 @@ impl ClientCertVerifier for ClientVerifier {
         _cert: &CertificateDer<'_>,
         _signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(not_tls12())
+        Err(tls12_unsupported())
     }
 
     fn verify_tls13_signature(
@@ -129,7 +129,7 @@ fn verify_signature(
     rustls::crypto::verify_tls13_signature(message, cert, signature, &algorithms)
 }
 
-fn not_tls12() -> Error {
+fn tls12_unsupported() -> Error {
     Error::General("TLS 1.2 is not spoken in the mesh".into())
 }
 

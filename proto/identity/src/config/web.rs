@@ -54,13 +54,13 @@ pub fn web_client_config(bundle: &TrustBundle) -> Result<Arc<ClientConfig>, Iden
 ///
 /// # Errors
 /// [`IdentityError::Tls`] if rustls refuses the configuration.
-pub fn others_client_config(
+pub fn external_client_config(
     roots: impl IntoIterator<Item = CertificateDer<'static>>,
 ) -> Result<Arc<ClientConfig>, IdentityError> {
     let mut trusted = RootCertStore::empty();
     trusted.add_parsable_certificates(roots);
-    let mut config = ClientConfig::builder_with_provider(tls::others_provider())
-        .with_protocol_versions(tls::OTHERS_VERSIONS)
+    let mut config = ClientConfig::builder_with_provider(tls::external_provider())
+        .with_protocol_versions(tls::EXTERNAL_VERSIONS)
         .map_err(IdentityError::Tls)?
         .with_root_certificates(trusted)
         .with_no_client_auth();

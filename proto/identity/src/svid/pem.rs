@@ -1,14 +1,14 @@
 //! An SVID as PEM text, to keep over a restart. The caller writes the file, and sees to its mode.
 
 use super::Svid;
-use crate::{IdentityError, KeyPair, MAX_CERTIFICATE, MAX_CHAIN};
+use crate::{IdentityError, KeyPair, MAX_CERTIFICATE_LEN, MAX_CHAIN_LEN};
 use data_encoding::BASE64;
 use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use zeroize::{Zeroize, Zeroizing};
 
 /// The longest text that is read, in bytes: the longest chain in base64, and room for the key and the lines.
-const MAX_TEXT: usize = 2 * MAX_CHAIN * MAX_CERTIFICATE;
+const MAX_PEM_LEN: usize = 2 * MAX_CHAIN_LEN * MAX_CERTIFICATE_LEN;
 
 /// A certificate (DER) as PEM (RFC 7468).
 pub fn certificate_pem(der: &[u8]) -> String {
@@ -36,11 +36,11 @@ impl Svid {
     /// # Errors
     /// [`IdentityError::Pem`] if the text has no certificate or no key or is too long, and as [`Svid::new`].
     pub fn from_pem(text: &str) -> Result<Self, IdentityError> {
-        if text.len() > MAX_TEXT {
-            let cause = format!("it has {} bytes, at most {MAX_TEXT} are read", text.len());
+        if text.len() > MAX_PEM_LEN {
+            let cause = format!("it has {} bytes, at most {MAX_PEM_LEN} are read", text.len());
             return Err(IdentityError::Pem { cause });
         }
-        let broken = |error: pem::Error| IdentityError::Pem { cause: told(&error) };
+        let broken = |error: pem::Error| IdentityError::Pem { cause: describe_error(&error) };
         let certs =
             CertificateDer::pem_slice_iter(text.as_bytes()).map(|cert| cert.map(|cert| cert.to_vec()));
         let chain = certs.collect::<Result<Vec<_>, _>>().map_err(broken)?;
@@ -52,7 +52,7 @@ impl Svid {
 }
 
 /// What is wrong with a PEM text; the library shows markers as numbers.
-pub(crate) fn told(error: &pem::Error) -> String {
+pub(crate) fn describe_error(error: &pem::Error) -> String {
     let text = |marker: &[u8]| String::from_utf8_lossy(marker).into_owned();
     match error {
         pem::Error::MissingSectionEnd { end_marker } => {
@@ -111,6 +111,6 @@ mod tests {
         assert_eq!(Svid::from_pem(cert).unwrap_err().reason(), "bad-stored-svid");
         assert_eq!(Svid::from_pem(key).unwrap_err().reason(), "bad-certificate");
         assert_eq!(Svid::from_pem(&text[..text.len() / 2]).unwrap_err().reason(), "bad-stored-svid");
-        assert_eq!(Svid::from_pem(&"x".repeat(MAX_TEXT + 1)).unwrap_err().reason(), "bad-stored-svid");
+        assert_eq!(Svid::from_pem(&"x".repeat(MAX_PEM_LEN + 1)).unwrap_err().reason(), "bad-stored-svid");
     }
 }

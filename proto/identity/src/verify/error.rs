@@ -1,6 +1,6 @@
 //! Why a peer is not believed, in words for the operator.
 
-use crate::timestamp::{distance, from_unix, show, to_date};
+use crate::timestamp::{distance, from_unix, to_date, to_rfc3339};
 use causeway_model::{SpiffeId, TrustDomain};
 use std::time::SystemTime;
 
@@ -136,7 +136,7 @@ impl VerifyError {
 
     /// What the refused peer may read: what it showed and why that is not enough, but neither whom this process knows
     /// nor whom it expected.
-    pub(crate) fn for_peer(&self) -> String {
+    pub(crate) fn peer_message(&self) -> String {
         match self {
             Self::UnknownTrustDomain { id, .. } => {
                 format!("{id} is of a trust domain that is not known here")
@@ -154,7 +154,7 @@ impl VerifyError {
 fn revoked(id: &SpiffeId, issued_before: u64) -> String {
     // a revocation for good ends beyond the calendar
     let until = i64::try_from(issued_before).ok().map(from_unix).filter(|until| to_date(*until).is_some());
-    let until = until.map_or_else(|| "ever".into(), |until| format!("until {}", show(until)));
+    let until = until.map_or_else(|| "ever".into(), |until| format!("until {}", to_rfc3339(until)));
     format!(
         "the certificate of {id} was revoked, like all that were issued to it or its key {until}; if {id} shall come \
          back, let it join again with a new token"
@@ -162,19 +162,19 @@ fn revoked(id: &SpiffeId, issued_before: u64) -> String {
 }
 
 /// The text about an expired certificate `whose` ("of ID ", or nothing).
-pub(crate) fn expired(whose: &str, not_after: SystemTime, now: SystemTime) -> String {
-    let (ago, end, now) = (distance(not_after, now), show(not_after), show(now));
+pub(crate) fn expired(subject: &str, not_after: SystemTime, now: SystemTime) -> String {
+    let (ago, end, now) = (distance(not_after, now), to_rfc3339(not_after), to_rfc3339(now));
     format!(
-        "the certificate {whose}expired at {end}, {ago} ago by this machine's clock ({now}); check the clocks of both \
+        "the certificate {subject}expired at {end}, {ago} ago by this machine's clock ({now}); check the clocks of both \
          machines, then why it was not renewed"
     )
 }
 
 /// The text about a certificate that is not valid yet.
-pub(crate) fn not_yet_valid(whose: &str, not_before: SystemTime, now: SystemTime) -> String {
-    let (ahead, start, now) = (distance(now, not_before), show(not_before), show(now));
+pub(crate) fn not_yet_valid(subject: &str, not_before: SystemTime, now: SystemTime) -> String {
+    let (ahead, start, now) = (distance(now, not_before), to_rfc3339(not_before), to_rfc3339(now));
     format!(
-        "the certificate {whose}is valid only from {start}, {ahead} from now by this machine's clock ({now}); check \
+        "the certificate {subject}is valid only from {start}, {ahead} from now by this machine's clock ({now}); check \
          the clocks of both machines"
     )
 }

@@ -33,15 +33,15 @@ fn reason(result: Result<SpiffeId, VerifyError>) -> &'static str {
 fn the_clock_slack_ends_exactly_where_it_says() {
     let iad = ca("iad.mesh");
     let (store, chain) = (store(&[&iad]), issue(&iad, "/ns/a/sa/b"));
-    let at = |now| reason(verify_chain(&store, &chain, Usage::Client, now));
+    let at = |now| reason(verify_chain(&store, &chain, CertUsage::Client, now));
     let second = Duration::from_secs(1);
-    let (first, last) = (start() - 2 * CLOCK_SLACK, start() + TTL + CLOCK_SLACK);
+    let (first, last) = (start() - 2 * MAX_CLOCK_SKEW, start() + TTL + MAX_CLOCK_SKEW);
     assert_eq!((at(start()), at(first), at(last)), ("ok", "ok", "ok"));
     assert_eq!(at(first - second), "certificate-not-yet-valid");
     assert_eq!(at(last + second), "certificate-expired");
-    let late = verify_chain(&store, &chain, Usage::Client, last + TTL).unwrap_err().to_string();
+    let late = verify_chain(&store, &chain, CertUsage::Client, last + TTL).unwrap_err().to_string();
     assert!(late.contains("65 minutes ago") && late.contains("check the clocks"), "{late}");
-    let early = verify_chain(&store, &chain, Usage::Client, first - TTL).unwrap_err().to_string();
+    let early = verify_chain(&store, &chain, CertUsage::Client, first - TTL).unwrap_err().to_string();
     assert!(early.contains("check the clocks"), "{early}");
     assert_eq!(at(SystemTime::UNIX_EPOCH), "certificate-not-yet-valid");
 }
@@ -51,7 +51,7 @@ fn each_trust_domain_is_judged_by_its_own_roots() {
     let (iad, phx, posing) = (ca("iad.mesh"), ca("phx.mesh"), ca("iad.mesh"));
     let both = store(&[&iad, &phx]);
     let check = |store: &BundleStore, chain: &[CertificateDer<'_>]| {
-        verify_chain(store, chain, Usage::Server, start())
+        verify_chain(store, chain, CertUsage::Server, start())
     };
     let id = check(&both, &issue(&phx, "/ns/a/sa/b")).unwrap();
     assert_eq!(id.to_string(), "spiffe://phx.mesh/ns/a/sa/b");
@@ -59,7 +59,7 @@ fn each_trust_domain_is_judged_by_its_own_roots() {
     let unknown = check(&store(&[&iad]), &issue(&phx, "/ns/a/sa/b")).unwrap_err();
     assert_eq!(unknown.reason(), "unknown-trust-domain");
     assert!(unknown.to_string().contains("it knows iad.mesh"), "{unknown}");
-    assert!(!unknown.for_peer().contains("iad.mesh"), "{}", unknown.for_peer());
+    assert!(!unknown.peer_message().contains("iad.mesh"), "{}", unknown.peer_message());
     both.remove(phx.trust_domain());
     assert_eq!(reason(check(&both, &issue(&phx, "/ns/a/sa/b"))), "unknown-trust-domain");
 }
@@ -68,12 +68,13 @@ fn each_trust_domain_is_judged_by_its_own_roots() {
 fn what_is_no_svid_is_refused() {
     let iad = ca("iad.mesh");
     let store = store(&[&iad]);
-    let check = |chain: &[CertificateDer<'_>]| reason(verify_chain(&store, chain, Usage::Client, start()));
+    let check =
+        |chain: &[CertificateDer<'_>]| reason(verify_chain(&store, chain, CertUsage::Client, start()));
     assert_eq!(check(&[]), "no-certificate");
     assert_eq!(check(&[CertificateDer::from(iad.root_der().to_vec())]), "not-spiffe");
     assert_eq!(check(&[CertificateDer::from(&b"junk"[..])]), "not-spiffe");
     let leaf = issue(&iad, "/ns/a/sa/b").remove(0);
-    assert_eq!(check(&vec![leaf.clone(); MAX_CHAIN + 1]), "not-spiffe");
+    assert_eq!(check(&vec![leaf.clone(); MAX_CHAIN_LEN + 1]), "not-spiffe");
     // an SVID cannot sign another: the second leaf is ignored, the first is still good
     assert_eq!(check(&[leaf.clone(), leaf]), "ok");
 }

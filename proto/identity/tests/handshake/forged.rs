@@ -1,7 +1,7 @@
 //! Certificates that our CA never makes: what a linked cluster that has gone bad, or a stranger, could present.
 
 use crate::pair::*;
-use causeway_identity::{BundleStore, ClusterCa, IdentityError, KeyPair, Svid, Usage, verify_chain};
+use causeway_identity::{BundleStore, CertUsage, ClusterCa, IdentityError, KeyPair, Svid, verify_chain};
 use rcgen::{CertificateParams, CustomExtension, DistinguishedName, IsCa, Issuer, KeyUsagePurpose, SanType};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
@@ -27,7 +27,7 @@ fn forge(
 }
 
 fn verify(bundles: &BundleStore, chain: &[CertificateDer<'_>]) -> &'static str {
-    verify_chain(bundles, chain, Usage::Server, SystemTime::now()).map_or_else(|e| e.reason(), |_| "ok")
+    verify_chain(bundles, chain, CertUsage::Server, SystemTime::now()).map_or_else(|e| e.reason(), |_| "ok")
 }
 
 #[test]

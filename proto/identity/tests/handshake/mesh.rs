@@ -2,8 +2,8 @@
 
 use crate::pair::*;
 use causeway_identity::{
-    BundleStore, ClientAuth, ClusterCa, ServerRule, TrustBundle, client_config, fingerprint, refusal,
-    server_config,
+    BundleStore, ClientAuth, ClusterCa, ServerRule, TrustBundle, client_config, fingerprint, server_config,
+    verify_error,
 };
 use causeway_model::{Revocation, RevokedSubject};
 use rustls::{CertificateError, Error, HandshakeKind, NamedGroup, PeerIncompatible, ProtocolVersion};
@@ -56,7 +56,7 @@ fn an_unknown_trust_domain_is_refused_by_either_side() {
     assert!(shown.contains("unknown-trust-domain") && !shown.contains("phx.mesh"), "{shown}");
     let by_client = handshake(&client(rule, &only_iad, &caller), &server(&callee, &both)).err().unwrap();
     let Failed::Client(error) = &by_client else { panic!("{by_client:?}") };
-    assert_eq!(refusal(error).unwrap().reason(), "unknown-trust-domain");
+    assert_eq!(verify_error(error).unwrap().reason(), "unknown-trust-domain");
 }
 
 #[test]

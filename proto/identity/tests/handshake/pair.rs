@@ -2,7 +2,7 @@
 
 use causeway_identity::{
     BundleStore, ClientAuth, ClusterCa, KeyPair, OperatorCa, ServerRule, Svid, SvidSource, client_config,
-    explain, peer_id, server_config,
+    explain_handshake_error, peer_id, server_config,
 };
 use causeway_model::SpiffeId;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyUsagePurpose};
@@ -83,7 +83,7 @@ impl Failed {
     /// What the side that refused tells its operator.
     pub(crate) fn explain(&self) -> String {
         let (Self::Client(error) | Self::Server(error)) = self;
-        explain(error).unwrap_or_else(|| panic!("{self:?} has no explanation"))
+        explain_handshake_error(error).unwrap_or_else(|| panic!("{self:?} has no explanation"))
     }
 
     /// What rustls shows of it, which QUIC sends to the peer.

@@ -1,7 +1,7 @@
 //! HTTPS of the admin API.
 
 use crate::pair::*;
-use causeway_identity::{ClusterCa, KeyPair, explain, web_client_config, web_server_config};
+use causeway_identity::{ClusterCa, KeyPair, explain_handshake_error, web_client_config, web_server_config};
 use rustls::ServerConfig;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -30,7 +30,10 @@ fn the_admin_api_is_trusted_by_name_and_bundle() {
     let Err(Failed::Client(error)) = Pair::named("other.example", &client, &server).run() else {
         panic!("a wrong name was accepted")
     };
-    assert!(explain(&error).is_none() && error.to_string().contains("other.example"), "{error}");
+    assert!(
+        explain_handshake_error(&error).is_none() && error.to_string().contains("other.example"),
+        "{error}"
+    );
     let stranger = web_client_config(&ca("iad.mesh").bundle()).unwrap();
     assert!(matches!(Pair::named("127.0.0.1", &stranger, &server).run(), Err(Failed::Client(_))));
 }

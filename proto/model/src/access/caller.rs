@@ -1,6 +1,6 @@
 //! Who calls, as a rule writes it.
 
-use super::{DomainPattern, Extent, NamePattern, OVERHEAD, text_form};
+use super::{ApproxSize, DomainPattern, NamePattern, OVERHEAD, text_form};
 use crate::{ParseError, SpiffeId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -8,13 +8,13 @@ use std::str::FromStr;
 
 /// Some callers: all that is said must hold of one, and something is said.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Fields", into = "Fields")]
-pub struct CallerMatch(Fields);
+#[serde(try_from = "CallerMatchFields", into = "CallerMatchFields")]
+pub struct CallerMatch(CallerMatchFields);
 
 /// What can be said of a caller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-struct Fields {
+struct CallerMatchFields {
     spiffe_id: Option<SpiffePattern>,
     trust_domain: Option<DomainPattern>,
     cluster: Option<NamePattern>,
@@ -49,11 +49,11 @@ impl CallerMatch {
     }
 }
 
-impl TryFrom<Fields> for CallerMatch {
+impl TryFrom<CallerMatchFields> for CallerMatch {
     type Error = ParseError;
 
-    fn try_from(fields: Fields) -> Result<Self, ParseError> {
-        if fields == Fields::default() {
+    fn try_from(fields: CallerMatchFields) -> Result<Self, ParseError> {
+        if fields == CallerMatchFields::default() {
             let rule = "it names nobody: give spiffeId, trustDomain, cluster, namespace or serviceAccount; leave `from` out for everybody";
             return Err(ParseError::new("caller", "{}", rule));
         }
@@ -61,17 +61,17 @@ impl TryFrom<Fields> for CallerMatch {
     }
 }
 
-impl From<CallerMatch> for Fields {
+impl From<CallerMatch> for CallerMatchFields {
     fn from(caller: CallerMatch) -> Self {
         caller.0
     }
 }
 
-impl Extent for CallerMatch {
-    fn extent(&self) -> usize {
-        let Fields { spiffe_id, trust_domain, cluster, namespace, service_account } = &self.0;
-        let names = cluster.extent() + namespace.extent() + service_account.extent();
-        OVERHEAD + spiffe_id.extent() + trust_domain.extent() + names
+impl ApproxSize for CallerMatch {
+    fn approx_size(&self) -> usize {
+        let CallerMatchFields { spiffe_id, trust_domain, cluster, namespace, service_account } = &self.0;
+        let names = cluster.approx_size() + namespace.approx_size() + service_account.approx_size();
+        OVERHEAD + spiffe_id.approx_size() + trust_domain.approx_size() + names
     }
 }
 
@@ -103,9 +103,9 @@ impl FromStr for SpiffePattern {
     fn from_str(text: &str) -> Result<Self, ParseError> {
         const RULE: &str = "write a SPIFFE ID of at most 512 bytes, at its end /* for all below it, for example \
                             spiffe://iad.mesh/ns/shop/sa/web or spiffe://iad.mesh/ns/shop/*";
-        let (id, below) = text.strip_suffix("/*").map_or((text, false), |id| (id, true));
+        let (id, wildcard) = text.strip_suffix("/*").map_or((text, false), |id| (id, true));
         let id = id.parse().ok().filter(|_| text.len() <= Self::MAX_LEN);
-        id.map(|id| Self { id, below }).ok_or_else(|| ParseError::new("SPIFFE ID", text, RULE))
+        id.map(|id| Self { id, below: wildcard }).ok_or_else(|| ParseError::new("SPIFFE ID", text, RULE))
     }
 }
 

@@ -1,6 +1,6 @@
 //! What must hold of a request beside who sends it and where to.
 
-use super::{Extent, List, OVERHEAD, limited_text, plain_text};
+use super::{AccessList, ApproxSize, OVERHEAD, checked_text, plain_text};
 use crate::ParseError;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -8,21 +8,21 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 /// The values of which one must be there.
-type Values = List<ValuePattern, 1, { Conditions::MAX_VALUES }>;
+type ValuePatternList = AccessList<ValuePattern, 1, { AccessConditions::MAX_VALUES }>;
 
 /// Conditions on an HTTP request: all of them must hold, each by any of its values, and there is one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Fields", into = "Fields")]
-pub struct Conditions(Fields);
+#[serde(try_from = "ConditionFields", into = "ConditionFields")]
+pub struct AccessConditions(ConditionFields);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-struct Fields {
-    claims: BTreeMap<ClaimName, Values>,
-    headers: BTreeMap<FieldName, Values>,
+struct ConditionFields {
+    claims: BTreeMap<ClaimName, ValuePatternList>,
+    headers: BTreeMap<AccessHeaderName, ValuePatternList>,
 }
 
-impl Conditions {
+impl AccessConditions {
     /// The most claims, or headers, of one rule.
     pub const MAX_NAMES: usize = 16;
     /// The most values of each.
@@ -34,20 +34,20 @@ impl Conditions {
     }
 
     /// Whether there is one on claims.
-    pub fn asks_for_claims(&self) -> bool {
+    pub fn has_claims(&self) -> bool {
         !self.0.claims.is_empty()
     }
 
     /// Fields in the header of the request.
-    pub fn headers(&self) -> impl Iterator<Item = (&FieldName, &[ValuePattern])> {
+    pub fn headers(&self) -> impl Iterator<Item = (&AccessHeaderName, &[ValuePattern])> {
         self.0.headers.iter().map(|(name, values)| (name, &**values))
     }
 }
 
-impl TryFrom<Fields> for Conditions {
+impl TryFrom<ConditionFields> for AccessConditions {
     type Error = ParseError;
 
-    fn try_from(fields: Fields) -> Result<Self, ParseError> {
+    fn try_from(fields: ConditionFields) -> Result<Self, ParseError> {
         let counts = [fields.claims.len(), fields.headers.len()];
         let error = |rule| Err(ParseError::new("conditions", &format!("{counts:?} names"), rule));
         if counts == [0, 0] {
@@ -60,16 +60,16 @@ impl TryFrom<Fields> for Conditions {
     }
 }
 
-impl From<Conditions> for Fields {
-    fn from(conditions: Conditions) -> Self {
+impl From<AccessConditions> for ConditionFields {
+    fn from(conditions: AccessConditions) -> Self {
         conditions.0
     }
 }
 
-impl Extent for Conditions {
-    fn extent(&self) -> usize {
-        let claims = self.0.claims.iter().map(|(name, values)| name.extent() + values.extent());
-        let headers = self.0.headers.iter().map(|(name, values)| name.extent() + values.extent());
+impl ApproxSize for AccessConditions {
+    fn approx_size(&self) -> usize {
+        let claims = self.0.claims.iter().map(|(name, values)| name.approx_size() + values.approx_size());
+        let headers = self.0.headers.iter().map(|(name, values)| name.approx_size() + values.approx_size());
         OVERHEAD + claims.sum::<usize>() + headers.sum::<usize>()
     }
 }
@@ -90,7 +90,7 @@ impl ClaimName {
     }
 
     /// Whether it is inside of another.
-    pub fn is_inner(&self) -> bool {
+    pub fn is_nested(&self) -> bool {
         self.0.contains('[')
     }
 }
@@ -106,7 +106,7 @@ impl FromStr for ClaimName {
         let closed =
             |inner: &str| inner.strip_suffix(']').is_some_and(|names| names.split("][").all(is_name));
         let fits = is_plain(text) && is_name(outer) && inner.is_none_or(closed);
-        limited_text("claim", text, RULE, fits).map(Self)
+        checked_text("claim", text, RULE, fits).map(Self)
     }
 }
 
@@ -125,16 +125,16 @@ impl<'de> Deserialize<'de> for ClaimName {
 /// The name of a header field (RFC 9110 section 5.1), kept in lower case.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct FieldName(Box<str>);
+pub struct AccessHeaderName(Box<str>);
 
-impl FieldName {
+impl AccessHeaderName {
     /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
-impl FromStr for FieldName {
+impl FromStr for AccessHeaderName {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
@@ -143,7 +143,7 @@ impl FromStr for FieldName {
         let letter = |b: u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b);
         let lower = text.to_ascii_lowercase();
         let fits = (1..=128).contains(&text.len()) && text.bytes().all(letter) && lower != "host";
-        limited_text("header", &lower, RULE, fits).map(Self)
+        checked_text("header", &lower, RULE, fits).map(Self)
     }
 }
 
@@ -164,7 +164,7 @@ impl FromStr for ValuePattern {
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
         const RULE: &str = "use 1 to 256 bytes without control characters; * stands for any value";
-        limited_text("value", text, RULE, is_plain(text)).map(Self)
+        checked_text("value", text, RULE, is_plain(text)).map(Self)
     }
 }
 
@@ -175,4 +175,4 @@ pub(super) fn is_plain(text: &str) -> bool {
     (1..=MAX_LEN).contains(&text.len()) && !text.chars().any(char::is_control)
 }
 
-plain_text!(ClaimName, FieldName, ValuePattern);
+plain_text!(ClaimName, AccessHeaderName, ValuePattern);

@@ -2,7 +2,7 @@
 
 use super::condition::is_plain;
 use super::stored::StoredIssuer;
-use super::{Extent, IssuerKeys, KeySet, KeysUri, List, OVERHEAD, limited_text, plain_text};
+use super::{AccessList, ApproxSize, IssuerKeys, JwksUri, KeySet, OVERHEAD, checked_text, plain_text};
 use crate::ParseError;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -20,19 +20,19 @@ pub struct TokenIssuer {
 }
 
 /// Whom the tokens of an issuer may be for.
-pub(super) type Audiences = List<TokenParty, 1, { TokenIssuer::MAX_AUDIENCES }>;
+pub(super) type Audiences = AccessList<TokenParty, 1, { TokenIssuer::MAX_AUDIENCES }>;
 
 /// The fields of an issuer, as documents have them.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Fields {
+struct TokenIssuerFields {
     issuer: TokenParty,
     #[serde(default)]
     audiences: Option<Audiences>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     jwks: Option<KeySet>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    jwks_uri: Option<KeysUri>,
+    jwks_uri: Option<JwksUri>,
 }
 
 impl TokenIssuer {
@@ -40,10 +40,12 @@ impl TokenIssuer {
     pub const MAX_AUDIENCES: usize = 16;
 }
 
-impl TryFrom<Fields> for TokenIssuer {
+impl TryFrom<TokenIssuerFields> for TokenIssuer {
     type Error = ParseError;
 
-    fn try_from(Fields { issuer, audiences, jwks, jwks_uri }: Fields) -> Result<Self, ParseError> {
+    fn try_from(
+        TokenIssuerFields { issuer, audiences, jwks, jwks_uri }: TokenIssuerFields,
+    ) -> Result<Self, ParseError> {
         let error = |rule| Err(ParseError::new("issuer", issuer.as_str(), rule));
         let keys = match (jwks, jwks_uri) {
             (Some(set), None) => IssuerKeys::Written(set),
@@ -57,7 +59,7 @@ impl TryFrom<Fields> for TokenIssuer {
     }
 }
 
-impl From<TokenIssuer> for Fields {
+impl From<TokenIssuer> for TokenIssuerFields {
     fn from(TokenIssuer { issuer, audiences, keys }: TokenIssuer) -> Self {
         let (jwks, jwks_uri) = match keys {
             IssuerKeys::Written(set) => (Some(set), None),
@@ -70,7 +72,7 @@ impl From<TokenIssuer> for Fields {
 impl Serialize for TokenIssuer {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() {
-            return Fields::from(self.clone()).serialize(serializer);
+            return TokenIssuerFields::from(self.clone()).serialize(serializer);
         }
         StoredIssuer::from(self.clone()).serialize(serializer)
     }
@@ -79,15 +81,15 @@ impl Serialize for TokenIssuer {
 impl<'de> Deserialize<'de> for TokenIssuer {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
-            return Fields::deserialize(deserializer)?.try_into().map_err(D::Error::custom);
+            return TokenIssuerFields::deserialize(deserializer)?.try_into().map_err(D::Error::custom);
         }
         StoredIssuer::deserialize(deserializer).map(Into::into)
     }
 }
 
-impl Extent for TokenIssuer {
-    fn extent(&self) -> usize {
-        OVERHEAD + self.issuer.extent() + self.audiences.extent() + self.keys.extent()
+impl ApproxSize for TokenIssuer {
+    fn approx_size(&self) -> usize {
+        OVERHEAD + self.issuer.approx_size() + self.audiences.approx_size() + self.keys.approx_size()
     }
 }
 
@@ -108,7 +110,7 @@ impl FromStr for TokenParty {
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
         const RULE: &str = "use 1 to 256 bytes without control characters, as tokens have it";
-        limited_text("issuer or audience", text, RULE, is_plain(text)).map(Self)
+        checked_text("issuer or audience", text, RULE, is_plain(text)).map(Self)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The public keys of an issuer of tokens: as a policy has them, or where the issuer publishes them.
 
-use super::{AccessPolicy, limited_text, plain_text, text_form};
+use super::{AccessPolicy, checked_text, plain_text, text_form};
 use crate::{HostPort, ParseError};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Visitor};
@@ -16,14 +16,14 @@ pub enum IssuerKeys {
     /// In the policy.
     Written(KeySet),
     /// At the issuer, who may change them.
-    Published(KeysUri),
+    Published(JwksUri),
 }
 
 impl FromStr for IssuerKeys {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        if text.starts_with(KeysUri::SCHEME) {
+        if text.starts_with(JwksUri::SCHEME) {
             return text.parse().map(Self::Published);
         }
         text.parse().map(Self::Written)
@@ -58,18 +58,18 @@ impl FromStr for KeySet {
         const RULE: &str =
             "use 1 to 16384 bytes: leave out certificates (x5c), and keys that no longer sign tokens";
         let text = text.trim();
-        if text.starts_with(KeysUri::SCHEME) {
+        if text.starts_with(JwksUri::SCHEME) {
             return Err(ParseError::new("key set", text, "that is where the keys are: write it as jwksUri"));
         }
-        limited_text("key set", text, RULE, (1..=AccessPolicy::MAX_SIZE).contains(&text.len())).map(Self)
+        checked_text("key set", text, RULE, (1..=AccessPolicy::MAX_SIZE).contains(&text.len())).map(Self)
     }
 }
 
 impl<'de> Deserialize<'de> for KeySet {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Written;
+        struct KeySetVisitor;
 
-        impl<'de> Visitor<'de> for Written {
+        impl<'de> Visitor<'de> for KeySetVisitor {
             type Value = KeySet;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -86,7 +86,7 @@ impl<'de> Deserialize<'de> for KeySet {
             }
         }
 
-        deserializer.deserialize_any(Written)
+        deserializer.deserialize_any(KeySetVisitor)
     }
 }
 
@@ -94,12 +94,12 @@ impl<'de> Deserialize<'de> for KeySet {
 /// their way makes tokens that count.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct KeysUri {
+pub struct JwksUri {
     text: Box<str>,
     server: HostPort,
 }
 
-impl KeysUri {
+impl JwksUri {
     const SCHEME: &str = "https://";
     const MAX_LEN: usize = 512;
 
@@ -116,12 +116,12 @@ impl KeysUri {
 
 /// The authority of `uri`, and what follows on it, if its scheme is https.
 fn parts(uri: &str) -> Option<(&str, &str)> {
-    let rest = uri.strip_prefix(KeysUri::SCHEME)?;
+    let rest = uri.strip_prefix(JwksUri::SCHEME)?;
     let (authority, target) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     Some((authority, if target.is_empty() { "/" } else { target }))
 }
 
-impl FromStr for KeysUri {
+impl FromStr for JwksUri {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
@@ -139,11 +139,11 @@ impl FromStr for KeysUri {
     }
 }
 
-impl fmt::Display for KeysUri {
+impl fmt::Display for JwksUri {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
 }
 
 plain_text!(KeySet);
-text_form!(IssuerKeys, KeysUri);
+text_form!(IssuerKeys, JwksUri);

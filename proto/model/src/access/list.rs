@@ -6,15 +6,15 @@ use std::ops::Deref;
 
 /// `MIN` to `MAX` items.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct List<T, const MIN: usize, const MAX: usize>(Vec<T>);
+pub struct AccessList<T, const MIN: usize, const MAX: usize>(Vec<T>);
 
-impl<T, const MAX: usize> Default for List<T, 0, MAX> {
+impl<T, const MAX: usize> Default for AccessList<T, 0, MAX> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<T, const MIN: usize, const MAX: usize> TryFrom<Vec<T>> for List<T, MIN, MAX> {
+impl<T, const MIN: usize, const MAX: usize> TryFrom<Vec<T>> for AccessList<T, MIN, MAX> {
     type Error = ParseError;
 
     fn try_from(items: Vec<T>) -> Result<Self, ParseError> {
@@ -30,7 +30,7 @@ impl<T, const MIN: usize, const MAX: usize> TryFrom<Vec<T>> for List<T, MIN, MAX
     }
 }
 
-impl<T, const MIN: usize, const MAX: usize> Deref for List<T, MIN, MAX> {
+impl<T, const MIN: usize, const MAX: usize> Deref for AccessList<T, MIN, MAX> {
     type Target = [T];
 
     fn deref(&self) -> &[T] {
@@ -38,13 +38,15 @@ impl<T, const MIN: usize, const MAX: usize> Deref for List<T, MIN, MAX> {
     }
 }
 
-impl<T: Serialize, const MIN: usize, const MAX: usize> Serialize for List<T, MIN, MAX> {
+impl<T: Serialize, const MIN: usize, const MAX: usize> Serialize for AccessList<T, MIN, MAX> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.0.serialize(serializer)
     }
 }
 
-impl<'de, T: Deserialize<'de>, const MIN: usize, const MAX: usize> Deserialize<'de> for List<T, MIN, MAX> {
+impl<'de, T: Deserialize<'de>, const MIN: usize, const MAX: usize> Deserialize<'de>
+    for AccessList<T, MIN, MAX>
+{
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Vec::deserialize(deserializer)?.try_into().map_err(serde::de::Error::custom)
     }

@@ -1,6 +1,8 @@
 //! What is asked for, as a rule writes it.
 
-use super::{AccessRule, Extent, GrpcPattern, List, OVERHEAD, PathPattern, limited_text, plain_text};
+use super::{
+    AccessList, AccessRule, ApproxSize, GrpcPattern, OVERHEAD, PathPattern, checked_text, plain_text,
+};
 use crate::{ParseError, PortKey, ServicePort};
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -8,22 +10,22 @@ use std::fmt;
 use std::str::FromStr;
 
 /// The alternatives of one field.
-type Any<T> = Option<List<T, 1, { AccessRule::MAX_ENTRIES }>>;
+type AnyOf<T> = Option<AccessList<T, 1, { AccessRule::MAX_ENTRIES }>>;
 
 /// Some operations: each field that is given must hold, by any of its values, and one is given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Fields", into = "Fields")]
-pub struct OperationMatch(Fields);
+#[serde(try_from = "OperationMatchFields", into = "OperationMatchFields")]
+pub struct OperationMatch(OperationMatchFields);
 
 /// What can be said of an operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-struct Fields {
-    ports: Any<AccessPort>,
-    hosts: Any<HostPattern>,
-    methods: Any<MethodName>,
-    paths: Any<PathPattern>,
-    grpc: Any<GrpcPattern>,
+struct OperationMatchFields {
+    ports: AnyOf<AccessPort>,
+    hosts: AnyOf<AccessHostPattern>,
+    methods: AnyOf<MethodName>,
+    paths: AnyOf<PathPattern>,
+    grpc: AnyOf<GrpcPattern>,
 }
 
 impl OperationMatch {
@@ -33,7 +35,7 @@ impl OperationMatch {
     }
 
     /// The hosts that an HTTP request names.
-    pub fn hosts(&self) -> Option<&[HostPattern]> {
+    pub fn hosts(&self) -> Option<&[AccessHostPattern]> {
         self.0.hosts.as_deref()
     }
 
@@ -53,11 +55,11 @@ impl OperationMatch {
     }
 }
 
-impl TryFrom<Fields> for OperationMatch {
+impl TryFrom<OperationMatchFields> for OperationMatch {
     type Error = ParseError;
 
-    fn try_from(fields: Fields) -> Result<Self, ParseError> {
-        if fields == Fields::default() {
+    fn try_from(fields: OperationMatchFields) -> Result<Self, ParseError> {
+        if fields == OperationMatchFields::default() {
             let rule = "it names nothing: give ports, hosts, methods, paths or grpc; leave `to` out for every operation";
             return Err(ParseError::new("operation", "{}", rule));
         }
@@ -65,17 +67,22 @@ impl TryFrom<Fields> for OperationMatch {
     }
 }
 
-impl From<OperationMatch> for Fields {
+impl From<OperationMatch> for OperationMatchFields {
     fn from(operation: OperationMatch) -> Self {
         operation.0
     }
 }
 
-impl Extent for OperationMatch {
-    fn extent(&self) -> usize {
-        let Fields { ports, hosts, methods, paths, grpc } = &self.0;
+impl ApproxSize for OperationMatch {
+    fn approx_size(&self) -> usize {
+        let OperationMatchFields { ports, hosts, methods, paths, grpc } = &self.0;
         let ports = ports.as_ref().map_or(0, |ports| ports.len() * OVERHEAD);
-        OVERHEAD + ports + hosts.extent() + methods.extent() + paths.extent() + grpc.extent()
+        OVERHEAD
+            + ports
+            + hosts.approx_size()
+            + methods.approx_size()
+            + paths.approx_size()
+            + grpc.approx_size()
     }
 }
 
@@ -115,9 +122,9 @@ impl Serialize for AccessPort {
 
 impl<'de> Deserialize<'de> for AccessPort {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Written;
+        struct AccessPortVisitor;
 
-        impl Visitor<'_> for Written {
+        impl Visitor<'_> for AccessPortVisitor {
             type Value = AccessPort;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -134,7 +141,7 @@ impl<'de> Deserialize<'de> for AccessPort {
         }
 
         if deserializer.is_human_readable() {
-            return deserializer.deserialize_any(Written);
+            return deserializer.deserialize_any(AccessPortVisitor);
         }
         PortKey::deserialize(deserializer).map(Self)
     }
@@ -159,7 +166,7 @@ impl FromStr for MethodName {
         const RULE: &str = "write a method of HTTP in capitals, for example GET";
         let letter = |b: u8| b.is_ascii_uppercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_');
         let fits = (1..=32).contains(&text.len()) && text.bytes().all(letter);
-        limited_text("method", text, RULE, fits).map(Self)
+        checked_text("method", text, RULE, fits).map(Self)
     }
 }
 
@@ -167,9 +174,9 @@ impl FromStr for MethodName {
 /// example.org.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct HostPattern(Box<str>);
+pub struct AccessHostPattern(Box<str>);
 
-impl HostPattern {
+impl AccessHostPattern {
     /// Whether it means `host`, given without a port, in whatever case, with or without a dot at its end.
     pub fn matches(&self, host: &str) -> bool {
         let host = host.strip_suffix('.').unwrap_or(host);
@@ -179,7 +186,7 @@ impl HostPattern {
     }
 }
 
-impl FromStr for HostPattern {
+impl FromStr for AccessHostPattern {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
@@ -188,8 +195,8 @@ impl FromStr for HostPattern {
         let letter = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_');
         let dotted = name.starts_with('.') || name.ends_with('.');
         let fits = !name.is_empty() && text.len() <= 253 && !dotted && name.bytes().all(letter);
-        limited_text("host", &text.to_ascii_lowercase(), RULE, fits).map(Self)
+        checked_text("host", &text.to_ascii_lowercase(), RULE, fits).map(Self)
     }
 }
 
-plain_text!(MethodName, HostPattern);
+plain_text!(MethodName, AccessHostPattern);

@@ -1,12 +1,14 @@
 //! Paths of HTTP requests: how they are brought to one form, and how rules write them.
 //!
-//! Two texts can name one resource: `/a/../admin`, `/%61dmin`, `//admin`. A rule that compared texts could be passed by another
-//! spelling. So a path is brought to its normal form once, by [`RequestPath::parse`], rules are compared with that, *and that is what
-//! has to be forwarded*: an application that got the caller's text could read it in a way that no rule was asked about.
+//! Two texts can name one resource: `/a/../admin`, `/%61dmin`, `//admin`. A rule that compared
+//! texts could be passed by another spelling. So a path is brought to its normal form once, by
+//! [`RequestPath::parse`], rules are compared with that, *and that is what has to be forwarded*: an
+//! application that got the caller's text could read it in a way that no rule was asked about.
 //!
-//! Where applications differ from each other, rules that deny are told by [`PathPattern::resembles`].
+//! Where applications differ from each other, rules that deny are told by
+//! [`PathPattern::matches_leniently`].
 
-use super::{limited_text, text_form};
+use super::{checked_text, text_form};
 use crate::ParseError;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -15,7 +17,7 @@ use std::str::FromStr;
 
 /// A path that cannot be brought to one form. The request is to be refused with status 400 and this reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadPath {
+pub enum RequestPathError {
     /// It does not begin with a slash.
     #[error("the path does not begin with a slash")]
     Relative,
@@ -33,7 +35,7 @@ pub enum BadPath {
     DotWithParameters,
 }
 
-impl BadPath {
+impl RequestPathError {
     /// The stable code that logs, metrics and answers share.
     pub fn reason(self) -> &'static str {
         "bad-path"
@@ -61,17 +63,17 @@ impl RequestPath {
     /// # Errors
     /// What applications read in different ways: encoded slashes (`%2f`), backslashes and control characters, plain or encoded, broken
     /// encodings, overlong characters, and dot segments with parameters.
-    pub fn parse(path: &str) -> Result<Self, BadPath> {
-        let rest = path.strip_prefix('/').ok_or(BadPath::Relative)?;
+    pub fn parse(path: &str) -> Result<Self, RequestPathError> {
+        let rest = path.strip_prefix('/').ok_or(RequestPathError::Relative)?;
         let mut segments: Vec<String> = Vec::new();
         let mut open = true;
         for raw in rest.split('/') {
-            let segment = normal_segment(raw)?;
+            let segment = normalize_segment(raw)?;
             let (name, parameters) =
                 segment.split_once(';').map_or((&*segment, false), |(name, _)| (name, true));
             let dots = matches!(name, "." | "..");
             if dots && parameters {
-                return Err(BadPath::DotWithParameters);
+                return Err(RequestPathError::DotWithParameters);
             }
             open = dots || segment.is_empty();
             if name == ".." && dots {
@@ -98,7 +100,7 @@ impl RequestPath {
 
     /// The path as the most lenient application reads it: everything decoded, without parameters, in lower case, without a slash at its
     /// end.
-    fn leniently(&self) -> &[u8] {
+    fn lenient_form(&self) -> &[u8] {
         let text = self.text.as_bytes();
         self.lenient.as_deref().unwrap_or_else(|| text.strip_suffix(b"/").unwrap_or(text))
     }
@@ -115,19 +117,19 @@ fn is_unreserved(b: u8) -> bool {
     b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_' | b'~')
 }
 
-fn normal_segment(raw: &str) -> Result<String, BadPath> {
+fn normalize_segment(raw: &str) -> Result<String, RequestPathError> {
     let mut segment = String::with_capacity(raw.len());
     let (mut rest, mut before) = (raw.as_bytes(), 0);
     while let Some((&first, tail)) = rest.split_first() {
         let encoded = first == b'%';
-        let byte = if encoded { hex_pair(tail).ok_or(BadPath::BrokenEncoding)? } else { first };
+        let byte = if encoded { hex_pair(tail).ok_or(RequestPathError::BrokenEncoding)? } else { first };
         rest = if encoded { &tail[2..] } else { tail };
         let ends_path = !encoded && matches!(byte, b'?' | b'#');
         if ends_path || byte.is_ascii_control() || matches!(byte, b'/' | b'\\') {
-            return Err(BadPath::Forbidden);
+            return Err(RequestPathError::Forbidden);
         }
         if matches!((before, byte), (_, 0xc0 | 0xc1) | (0xe0, 0x80..=0x9f) | (0xf0, 0x80..=0x8f)) {
-            return Err(BadPath::Overlong);
+            return Err(RequestPathError::Overlong);
         }
         before = byte;
         if is_unreserved(byte) || (!encoded && b"!$&'()*+,;=:@".contains(&byte)) {
@@ -148,7 +150,8 @@ fn hex_pair(digits: &[u8]) -> Option<u8> {
     u8::try_from(value(0)? * 16 + value(1)?).ok()
 }
 
-/// [`RequestPath::leniently`] of the normal form `text`, where it is not `text` without a slash at its end.
+/// [`RequestPath::lenient_form`] of the normal form `text`, where it is not `text` without a slash
+/// at its end.
 fn lenient(text: &str) -> Option<Box<[u8]>> {
     if !text.bytes().any(|b| b.is_ascii_uppercase() || matches!(b, b'%' | b';')) {
         return None;
@@ -187,8 +190,8 @@ impl PathPattern {
 
     /// Whether some application could take `path` for one that is meant: many pay no attention to case, to parameters, to a slash at
     /// the end, or to whether a reserved character is encoded. True whenever [`PathPattern::matches`] is.
-    pub fn resembles(&self, path: &RequestPath) -> bool {
-        let (own, other) = (self.path.leniently(), path.leniently());
+    pub fn matches_leniently(&self, path: &RequestPath) -> bool {
+        let (own, other) = (self.path.lenient_form(), path.lenient_form());
         other.strip_prefix(own).is_some_and(|rest| rest.is_empty() || (self.below && rest[0] == b'/'))
     }
 }
@@ -205,8 +208,8 @@ impl FromStr for PathPattern {
         if text.len() > 1024 || path.contains(['*', '?', '#']) {
             return Err(error());
         }
-        let below = text.ends_with("/*");
-        RequestPath::parse(&path).map(|path| Self { path, below }).map_err(|_| error())
+        let wildcard = text.ends_with("/*");
+        RequestPath::parse(&path).map(|path| Self { path, below: wildcard }).map_err(|_| error())
     }
 }
 
@@ -241,7 +244,7 @@ impl FromStr for GrpcPattern {
                 && !service.starts_with('.')
                 && (method == "*" || (word(method) && !method.contains('.')))
         });
-        limited_text("gRPC method", text, RULE, fits)?;
+        checked_text("gRPC method", text, RULE, fits)?;
         format!("/{text}").parse().map(Self).map_err(|_| ParseError::new("gRPC method", text, RULE))
     }
 }

@@ -1,6 +1,6 @@
 //! Names with a wildcard in them.
 
-use super::{limited_text, plain_text};
+use super::{checked_text, plain_text};
 use crate::ParseError;
 use serde::{Deserialize, Serialize};
 use std::str::FromStr;
@@ -16,9 +16,9 @@ fn matches(pattern: &str, name: &str) -> bool {
 }
 
 /// Whether `text` has 1 to `most` bytes, one `*` at most, and else only what `letter` allows.
-fn is_pattern(text: &str, most: usize, letter: fn(u8) -> bool) -> bool {
+fn is_pattern(text: &str, max_len: usize, letter: fn(u8) -> bool) -> bool {
     let stars = text.bytes().filter(|&b| b == b'*').count();
-    (1..=most).contains(&text.len()) && stars <= 1 && text.bytes().all(|b| b == b'*' || letter(b))
+    (1..=max_len).contains(&text.len()) && stars <= 1 && text.bytes().all(|b| b == b'*' || letter(b))
 }
 
 /// A cluster, namespace or service account, with at most one `*` for any letters: `web`, `web-*`, `*`.
@@ -39,7 +39,7 @@ impl FromStr for NamePattern {
     fn from_str(text: &str) -> Result<Self, ParseError> {
         const RULE: &str = "use 1 to 63 lower-case letters, digits and hyphens, and at most one * for any of them, for example web-*";
         let letter = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
-        limited_text("name", text, RULE, is_pattern(text, 63, letter)).map(Self)
+        checked_text("name", text, RULE, is_pattern(text, 63, letter)).map(Self)
     }
 }
 
@@ -62,7 +62,7 @@ impl FromStr for DomainPattern {
         const RULE: &str = "use 1 to 255 lower-case letters, digits, dots, hyphens and underscores, and at most one * for any of them, \
                             for example *.mesh";
         let letter = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'.' | b'-' | b'_');
-        limited_text("trust domain", text, RULE, is_pattern(text, 255, letter)).map(Self)
+        checked_text("trust domain", text, RULE, is_pattern(text, 255, letter)).map(Self)
     }
 }
 

@@ -6,46 +6,47 @@
 
 use super::issuer::Audiences;
 use super::{
-    AccessMode, AccessPolicy, AccessTarget, Fields, IssuerKeys, Issuers, List, Rules, TokenIssuer, TokenParty,
+    AccessList, AccessMode, AccessPolicy, AccessPolicyFields, AccessRuleList, AccessTarget, IssuerKeys,
+    TokenIssuer, TokenIssuerList, TokenParty,
 };
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredPolicy {
     service: AccessTarget,
-    mode: Mode,
-    rules: Rules,
+    mode: StoredAccessMode,
+    rules: AccessRuleList,
 }
 
 /// The mode, and whom the policy believes. The first two are [`AccessMode`].
 #[derive(Serialize, Deserialize)]
-enum Mode {
+enum StoredAccessMode {
     Enforce,
     DryRun,
-    EnforceBelieving(Issuers),
-    DryRunBelieving(Issuers),
+    EnforceBelieving(TokenIssuerList),
+    DryRunBelieving(TokenIssuerList),
 }
 
-impl From<Fields> for Stored {
-    fn from(Fields { service, mode, jwt, rules }: Fields) -> Self {
+impl From<AccessPolicyFields> for StoredPolicy {
+    fn from(AccessPolicyFields { service, mode, jwt, rules }: AccessPolicyFields) -> Self {
         let mode = match (mode, jwt.is_empty()) {
-            (AccessMode::Enforce, true) => Mode::Enforce,
-            (AccessMode::DryRun, true) => Mode::DryRun,
-            (AccessMode::Enforce, false) => Mode::EnforceBelieving(jwt),
-            (AccessMode::DryRun, false) => Mode::DryRunBelieving(jwt),
+            (AccessMode::Enforce, true) => StoredAccessMode::Enforce,
+            (AccessMode::DryRun, true) => StoredAccessMode::DryRun,
+            (AccessMode::Enforce, false) => StoredAccessMode::EnforceBelieving(jwt),
+            (AccessMode::DryRun, false) => StoredAccessMode::DryRunBelieving(jwt),
         };
         Self { service, mode, rules }
     }
 }
 
-impl From<Stored> for Fields {
-    fn from(Stored { service, mode, rules }: Stored) -> Self {
+impl From<StoredPolicy> for AccessPolicyFields {
+    fn from(StoredPolicy { service, mode, rules }: StoredPolicy) -> Self {
         let (mode, jwt) = match mode {
-            Mode::Enforce => (AccessMode::Enforce, List::default()),
-            Mode::DryRun => (AccessMode::DryRun, List::default()),
-            Mode::EnforceBelieving(jwt) => (AccessMode::Enforce, jwt),
-            Mode::DryRunBelieving(jwt) => (AccessMode::DryRun, jwt),
+            StoredAccessMode::Enforce => (AccessMode::Enforce, AccessList::default()),
+            StoredAccessMode::DryRun => (AccessMode::DryRun, AccessList::default()),
+            StoredAccessMode::EnforceBelieving(jwt) => (AccessMode::Enforce, jwt),
+            StoredAccessMode::DryRunBelieving(jwt) => (AccessMode::DryRun, jwt),
         };
         Self { service, mode, jwt, rules }
     }
@@ -75,16 +76,16 @@ impl Serialize for AccessPolicy {
         if serializer.is_human_readable() {
             return self.0.serialize(serializer);
         }
-        Stored::from(self.0.clone()).serialize(serializer)
+        StoredPolicy::from(self.0.clone()).serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for AccessPolicy {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let fields = if deserializer.is_human_readable() {
-            Fields::deserialize(deserializer)?
+            AccessPolicyFields::deserialize(deserializer)?
         } else {
-            Stored::deserialize(deserializer)?.into()
+            StoredPolicy::deserialize(deserializer)?.into()
         };
         fields.try_into().map_err(D::Error::custom)
     }

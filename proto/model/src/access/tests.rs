@@ -44,7 +44,7 @@ fn names_and_patterns_have_one_form() {
     );
     reads::<AccessPort>(&[("80", "80"), ("53/udp", "53/udp")], &["0", "80/http", "+80", "", "65536", "/udp"]);
     reads::<MethodName>(&[("GET", "GET"), ("M-SEARCH", "M-SEARCH")], &["get", "", "G T", &long]);
-    reads::<HostPattern>(
+    reads::<AccessHostPattern>(
         &[("Pay.Example.org", "pay.example.org"), ("*.example.org", "*.example.org")],
         &["", "*", "*.", "a:80", "a.*", "a.", "a b", &long],
     );
@@ -56,14 +56,14 @@ fn names_and_patterns_have_one_form() {
         &[("shop.Pay/Charge", "shop.Pay/Charge"), ("shop.Pay/*", "shop.Pay/*")],
         &["shop.Pay", "/shop.Pay/Charge", "shop.Pay/", "*/Charge", "../x", "a/b/c", "a/b.c"],
     );
-    reads::<FieldName>(&[("X-Tenant", "x-tenant")], &["", "a b", "Host", "ä", &long]);
+    reads::<AccessHeaderName>(&[("X-Tenant", "x-tenant")], &["", "a b", "Host", "ä", &long]);
     let claims = ["https://x/groups", "a.b", "realm_access[roles]", "kubernetes.io[serviceaccount][name]"];
     reads::<ClaimName>(
         &claims.map(|name| (name, name)),
         &["", "a\nb", "a[", "a[]", "a]", "[a][b]", "a[b]c", "a[b", "a[b]]", "a[b][]", "a[[b]]", &long],
     );
     let uris = ["https://a/keys", "https://a.org:8443", "https://[::1]/a?b=c%20&d", "https://[::1]:9/"];
-    reads::<KeysUri>(
+    reads::<JwksUri>(
         &uris.map(|uri| (uri, uri)),
         &[
             "",
@@ -77,7 +77,7 @@ fn names_and_patterns_have_one_form() {
             "https://a/#b",
         ],
     );
-    reads::<KeysUri>(&[], &["https://a:0/", "https://me@a/", "https://a?b", &format!("https://a/{long}")]);
+    reads::<JwksUri>(&[], &["https://a:0/", "https://me@a/", "https://a?b", &format!("https://a/{long}")]);
     reads::<ValuePattern>(&[("*", "*"), ("a b", "a b")], &["", "a\u{0}", &long]);
 }
 
@@ -185,7 +185,7 @@ proptest! {
     #[test]
     fn what_matches_resembles(pattern in "(/[ab;%]{0,2}){1,3}(/\\*)?", path in "(/([abA;]|%41){0,2}){1,4}") {
         if let (Ok(pattern), Ok(path)) = (pattern.parse::<PathPattern>(), RequestPath::parse(&path)) {
-            prop_assert!(!pattern.matches(&path) || pattern.resembles(&path));
+            prop_assert!(!pattern.matches(&path) || pattern.matches_leniently(&path));
         }
     }
 }

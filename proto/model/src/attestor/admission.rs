@@ -1,31 +1,31 @@
 //! Who may join by an attestor, and what they may serve.
 
 use super::ClaimValue;
-use crate::route::Few;
+use crate::route::BoundedVec;
 use crate::{Label, ParseError, ServiceName};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
 /// What of an instance a platform says, by the names that entries of `allow` have for it.
-pub type InstanceTerms = Vec<(&'static str, String)>;
+pub type InstanceAttributes = Vec<(&'static str, String)>;
 
 /// Who may join, and what they may serve: service accounts of Kubernetes, or instances of a cloud.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Admission {
     /// What an instance has to be; nothing for Kubernetes.
-    pub(super) terms: Vec<(&'static str, ClaimValue)>,
+    pub(super) selectors: Vec<(&'static str, ClaimValue)>,
     /// The namespace of their identity.
     pub namespace: Label,
     /// The service account of their identity; without it, every one of the namespace.
     pub service_account: Option<Label>,
     /// The services that they may serve, of whatever namespace; without it, all of their own.
-    pub services: Option<Few<ServiceName, 0, 64>>,
+    pub services: Option<BoundedVec<ServiceName, 0, 64>>,
 }
 
 impl Admission {
     /// Whether workloads of `account` in `namespace` are meant.
-    pub(super) fn is_about(&self, namespace: &Label, account: &Label) -> bool {
+    pub(super) fn matches_account(&self, namespace: &Label, account: &Label) -> bool {
         self.namespace == *namespace && self.service_account.as_ref().is_none_or(|named| named == account)
     }
 
@@ -39,18 +39,20 @@ impl Admission {
 
     /// Whether an instance is meant that `terms` describe. Azure writes its names in changing case,
     /// and no cloud has two that differ by it alone.
-    pub(super) fn is_of(&self, terms: &InstanceTerms) -> bool {
+    pub(super) fn matches_instance(&self, selectors: &InstanceAttributes) -> bool {
         let is = |(name, wanted): &(&str, ClaimValue)| {
-            terms.iter().any(|(known, value)| known == name && value.eq_ignore_ascii_case(wanted.as_str()))
+            selectors
+                .iter()
+                .any(|(known, value)| known == name && value.eq_ignore_ascii_case(wanted.as_str()))
         };
-        self.terms.iter().all(is)
+        self.selectors.iter().all(is)
     }
 }
 
 /// The same, as documents have it.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase", default)]
-struct Fields {
+struct AdmissionFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     namespace: Option<Label>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -72,18 +74,18 @@ struct Fields {
     #[serde(skip_serializing_if = "Option::is_none")]
     managed_identity: Option<ClaimValue>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    service_account: Option<ServiceAccount>,
+    service_account: Option<AdmissionAccount>,
     #[serde(skip_serializing_if = "Option::is_none")]
     instance: Option<ClaimValue>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    identity: Option<Identity>,
+    identity: Option<AdmissionIdentity>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    services: Option<Few<ServiceName, 0, 64>>,
+    services: Option<BoundedVec<ServiceName, 0, 64>>,
 }
 
-impl Fields {
+impl AdmissionFields {
     /// What they say of instances, but for the service account.
-    fn terms(&mut self) -> [(&'static str, &mut Option<ClaimValue>); 10] {
+    fn selectors(&mut self) -> [(&'static str, &mut Option<ClaimValue>); 10] {
         [
             ("tenancy", &mut self.tenancy),
             ("compartment", &mut self.compartment),
@@ -101,11 +103,11 @@ impl Fields {
 
 impl<'de> Deserialize<'de> for Admission {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut fields = Fields::deserialize(deserializer)?;
-        let named = fields.terms().into_iter().filter_map(|(name, value)| Some((name, value.take()?)));
-        let mut terms: Vec<(&'static str, ClaimValue)> = named.collect();
+        let mut fields = AdmissionFields::deserialize(deserializer)?;
+        let named = fields.selectors().into_iter().filter_map(|(name, value)| Some((name, value.take()?)));
+        let mut selectors: Vec<(&'static str, ClaimValue)> = named.collect();
         let services = fields.services;
-        if let Some(Identity { namespace, account }) = fields.identity {
+        if let Some(AdmissionIdentity { namespace, account }) = fields.identity {
             if fields.namespace.is_some() {
                 return Err(D::Error::custom(
                     "namespace is for Kubernetes: identity says who an instance is",
@@ -113,45 +115,45 @@ impl<'de> Deserialize<'de> for Admission {
             }
             if let Some(account) = fields.service_account {
                 let account = String::from(account);
-                terms.push(("serviceAccount", account.try_into().map_err(D::Error::custom)?));
+                selectors.push(("serviceAccount", account.try_into().map_err(D::Error::custom)?));
             }
-            if terms.is_empty() {
+            if selectors.is_empty() {
                 return Err(D::Error::custom(
                     "say which instances have the identity, by tenancy, account, project or subscription",
                 ));
             }
-            return Ok(Self { terms, namespace, service_account: Some(account), services });
+            return Ok(Self { selectors, namespace, service_account: Some(account), services });
         }
-        if !terms.is_empty() {
+        if !selectors.is_empty() {
             return Err(D::Error::missing_field("identity"));
         }
         let namespace = fields.namespace.ok_or_else(|| D::Error::missing_field("namespace"))?;
         let service_account = match fields.service_account {
             None => None,
-            Some(ServiceAccount::Name(name)) => Some(name),
-            Some(ServiceAccount::Email(_)) => return Err(D::Error::missing_field("identity")),
+            Some(AdmissionAccount::Name(name)) => Some(name),
+            Some(AdmissionAccount::Email(_)) => return Err(D::Error::missing_field("identity")),
         };
-        Ok(Self { terms, namespace, service_account, services })
+        Ok(Self { selectors, namespace, service_account, services })
     }
 }
 
 impl Serialize for Admission {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut fields = Fields { services: self.services.clone(), ..Fields::default() };
+        let mut fields = AdmissionFields { services: self.services.clone(), ..AdmissionFields::default() };
         match &self.service_account {
-            Some(account) if !self.terms.is_empty() => {
+            Some(account) if !self.selectors.is_empty() => {
                 fields.identity =
-                    Some(Identity { namespace: self.namespace.clone(), account: account.clone() });
-                let term = |name: &str| self.terms.iter().find(|(known, _)| *known == name);
+                    Some(AdmissionIdentity { namespace: self.namespace.clone(), account: account.clone() });
+                let term = |name: &str| self.selectors.iter().find(|(known, _)| *known == name);
                 fields.service_account =
-                    term("serviceAccount").map(|(_, email)| ServiceAccount::Email(email.clone()));
-                for (name, field) in fields.terms() {
+                    term("serviceAccount").map(|(_, email)| AdmissionAccount::Email(email.clone()));
+                for (name, field) in fields.selectors() {
                     *field = term(name).map(|(_, value)| value.clone());
                 }
             }
             account => {
                 fields.namespace = Some(self.namespace.clone());
-                fields.service_account = account.clone().map(ServiceAccount::Name);
+                fields.service_account = account.clone().map(AdmissionAccount::Name);
             }
         }
         fields.serialize(serializer)
@@ -161,12 +163,12 @@ impl Serialize for Admission {
 /// A service account: of Kubernetes by its name, of Google Cloud by its address.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-enum ServiceAccount {
+enum AdmissionAccount {
     Name(Label),
     Email(ClaimValue),
 }
 
-impl TryFrom<String> for ServiceAccount {
+impl TryFrom<String> for AdmissionAccount {
     type Error = ParseError;
 
     fn try_from(text: String) -> Result<Self, ParseError> {
@@ -174,11 +176,11 @@ impl TryFrom<String> for ServiceAccount {
     }
 }
 
-impl From<ServiceAccount> for String {
-    fn from(account: ServiceAccount) -> Self {
+impl From<AdmissionAccount> for String {
+    fn from(account: AdmissionAccount) -> Self {
         match account {
-            ServiceAccount::Name(name) => name.to_string(),
-            ServiceAccount::Email(email) => email.into(),
+            AdmissionAccount::Name(name) => name.to_string(),
+            AdmissionAccount::Email(email) => email.into(),
         }
     }
 }
@@ -186,12 +188,12 @@ impl From<ServiceAccount> for String {
 /// An identity of the mesh without its trust domain: `NAMESPACE/ACCOUNT`.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-struct Identity {
+struct AdmissionIdentity {
     namespace: Label,
     account: Label,
 }
 
-impl TryFrom<String> for Identity {
+impl TryFrom<String> for AdmissionIdentity {
     type Error = ParseError;
 
     fn try_from(text: String) -> Result<Self, ParseError> {
@@ -202,13 +204,13 @@ impl TryFrom<String> for Identity {
     }
 }
 
-impl From<Identity> for String {
-    fn from(identity: Identity) -> Self {
+impl From<AdmissionIdentity> for String {
+    fn from(identity: AdmissionIdentity) -> Self {
         identity.to_string()
     }
 }
 
-impl fmt::Display for Identity {
+impl fmt::Display for AdmissionIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.namespace, self.account)
     }

@@ -1,13 +1,13 @@
 //! Platforms that sign tokens: Kubernetes clusters, Google Cloud and Azure.
 
-use super::{Certificates, ClaimValue, KeyPlace, PlatformKeys, PublicKeys};
-use crate::{KeysUri, ParseError};
+use super::{ClaimValue, KeyLocation, PemCertificates, PlatformKeys, PublicKeys};
+use crate::{JwksUri, ParseError};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// Somebody who signs tokens about workloads or instances.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(into = "Fields")]
+#[serde(into = "PlatformIssuerFields")]
 pub struct PlatformIssuer {
     /// The tokens' `iss`, letter by letter.
     pub issuer: ClaimValue,
@@ -20,15 +20,15 @@ pub struct PlatformIssuer {
 /// The same, as documents have it.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct Fields {
+struct PlatformIssuerFields {
     issuer: Option<ClaimValue>,
     audience: Option<ClaimValue>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     jwks: Option<PublicKeys>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    jwks_uri: Option<KeysUri>,
+    jwks_uri: Option<JwksUri>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    certificate_authority: Option<Certificates>,
+    certificate_authority: Option<PemCertificates>,
 }
 
 impl PlatformIssuer {
@@ -56,7 +56,7 @@ impl PlatformIssuer {
         issuer: Option<&str>,
         audience: &str,
     ) -> Result<Option<Self>, D::Error> {
-        let fields = Fields::deserialize(deserializer)?;
+        let fields = PlatformIssuerFields::deserialize(deserializer)?;
         let usual = |text: &str| text.parse::<ClaimValue>().map_err(D::Error::custom);
         let issuer = match (fields.issuer, issuer) {
             (Some(issuer), _) => issuer,
@@ -65,23 +65,23 @@ impl PlatformIssuer {
         };
         let audience = fields.audience.map_or_else(|| usual(audience), Ok)?;
         let keys: Result<_, ParseError> =
-            PlatformKeys::read(&issuer, fields.jwks, fields.jwks_uri, fields.certificate_authority);
+            PlatformKeys::from_fields(&issuer, fields.jwks, fields.jwks_uri, fields.certificate_authority);
         Ok(Some(Self { issuer, audience, keys: keys.map_err(D::Error::custom)? }))
     }
 }
 
-impl From<PlatformIssuer> for Fields {
+impl From<PlatformIssuer> for PlatformIssuerFields {
     fn from(PlatformIssuer { issuer, audience, keys }: PlatformIssuer) -> Self {
         let (jwks, source) = match keys {
-            PlatformKeys::Written(keys) => (Some(keys), None),
+            PlatformKeys::Inline(keys) => (Some(keys), None),
             PlatformKeys::Published(source) => (None, Some(source)),
         };
         let (place, certificate_authority) =
-            source.map_or((None, None), |source| (Some(source.place), source.authority));
+            source.map_or((None, None), |source| (Some(source.location), source.authority));
         let jwks_uri = match place {
-            Some(KeyPlace::Keys(uri)) => Some(uri),
+            Some(KeyLocation::Keys(uri)) => Some(uri),
             // it follows from the issuer
-            Some(KeyPlace::Discovery { .. }) | None => None,
+            Some(KeyLocation::Discovery { .. }) | None => None,
         };
         Self { issuer: Some(issuer), audience: Some(audience), jwks, jwks_uri, certificate_authority }
     }

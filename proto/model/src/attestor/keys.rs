@@ -1,7 +1,7 @@
 //! The public keys of a platform that issues tokens: as an attestor has them, or where the platform publishes them.
 
 use super::ClaimValue;
-use crate::{KeysUri, ParseError};
+use crate::{JwksUri, ParseError};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
@@ -12,7 +12,7 @@ use std::str::FromStr;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlatformKeys {
     /// In the attestor.
-    Written(PublicKeys),
+    Inline(PublicKeys),
     /// At the platform, which may change them.
     Published(KeySource),
 }
@@ -21,37 +21,37 @@ pub enum PlatformKeys {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeySource {
     /// The place.
-    pub place: KeyPlace,
+    pub location: KeyLocation,
     /// The CAs of its server; without them, it is one that the machine trusts.
-    pub authority: Option<Certificates>,
+    pub authority: Option<PemCertificates>,
 }
 
 /// What is published at a place.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum KeyPlace {
+pub enum KeyLocation {
     /// The keys.
-    Keys(KeysUri),
+    Keys(JwksUri),
     /// What an issuer says of itself, the place of its keys among it (OpenID Connect Discovery 1.0, section 4).
     Discovery {
         /// Where that is.
-        uri: KeysUri,
+        uri: JwksUri,
         /// The issuer that it has to name.
         issuer: String,
     },
 }
 
-impl KeyPlace {
+impl KeyLocation {
     /// Where `issuer` says where its keys are.
-    fn of_issuer(issuer: &ClaimValue) -> Result<Self, ParseError> {
+    fn discovery(issuer: &ClaimValue) -> Result<Self, ParseError> {
         const RULE: &str = "say which keys sign its tokens: give jwksUri, or the keys as jwks; only an issuer that is an https:// address \
                             is asked for them";
-        let place = format!("{}/.well-known/openid-configuration", issuer.as_str().trim_end_matches('/'));
-        let uri = place.parse().map_err(|_| ParseError::new("issuer", issuer.as_str(), RULE))?;
+        let location = format!("{}/.well-known/openid-configuration", issuer.as_str().trim_end_matches('/'));
+        let uri = location.parse().map_err(|_| ParseError::new("issuer", issuer.as_str(), RULE))?;
         Ok(Self::Discovery { uri, issuer: issuer.to_string() })
     }
 
     /// The address that is asked first.
-    pub fn uri(&self) -> &KeysUri {
+    pub fn uri(&self) -> &JwksUri {
         match self {
             Self::Keys(uri) | Self::Discovery { uri, .. } => uri,
         }
@@ -60,23 +60,23 @@ impl KeyPlace {
 
 impl PlatformKeys {
     /// Those of `issuer`, by the fields that documents have for that.
-    pub(super) fn read(
+    pub(super) fn from_fields(
         issuer: &ClaimValue,
-        written: Option<PublicKeys>,
-        uri: Option<KeysUri>,
-        authority: Option<Certificates>,
+        inline: Option<PublicKeys>,
+        uri: Option<JwksUri>,
+        authority: Option<PemCertificates>,
     ) -> Result<Self, ParseError> {
         let error = |rule| Err(ParseError::new("issuer", issuer.as_str(), rule));
-        let place = match (written, uri) {
+        let location = match (inline, uri) {
             (Some(_), Some(_)) => return error("give either jwks or jwksUri, not both"),
             (Some(_), None) if authority.is_some() => {
                 return error("nobody is asked for the keys in jwks: leave certificateAuthority out");
             }
-            (Some(keys), None) => return Ok(Self::Written(keys)),
-            (None, Some(uri)) => KeyPlace::Keys(uri),
-            (None, None) => KeyPlace::of_issuer(issuer)?,
+            (Some(keys), None) => return Ok(Self::Inline(keys)),
+            (None, Some(uri)) => KeyLocation::Keys(uri),
+            (None, None) => KeyLocation::discovery(issuer)?,
         };
-        Ok(Self::Published(KeySource { place, authority }))
+        Ok(Self::Published(KeySource { location, authority }))
     }
 }
 
@@ -106,9 +106,9 @@ impl<'de> Deserialize<'de> for PublicKeys {
 /// Certificates in PEM (RFC 7468), as text. Whether they can be read is not looked at here.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Certificates(Box<str>);
+pub struct PemCertificates(Box<str>);
 
-impl Certificates {
+impl PemCertificates {
     const MAX_LEN: usize = 32 * 1024;
 
     /// They as text.
@@ -117,7 +117,7 @@ impl Certificates {
     }
 }
 
-impl FromStr for Certificates {
+impl FromStr for PemCertificates {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
@@ -130,7 +130,7 @@ impl FromStr for Certificates {
     }
 }
 
-impl TryFrom<String> for Certificates {
+impl TryFrom<String> for PemCertificates {
     type Error = ParseError;
 
     fn try_from(text: String) -> Result<Self, ParseError> {
@@ -138,13 +138,13 @@ impl TryFrom<String> for Certificates {
     }
 }
 
-impl From<Certificates> for String {
-    fn from(certificates: Certificates) -> Self {
+impl From<PemCertificates> for String {
+    fn from(certificates: PemCertificates) -> Self {
         certificates.0.into()
     }
 }
 
-impl fmt::Debug for Certificates {
+impl fmt::Debug for PemCertificates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Certificates({} bytes)", self.0.len())
     }
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn keys_are_written_or_published_at_a_place_or_found_by_the_issuer() {
-        for (fields, place) in [
+        for (fields, location) in [
             (
                 json!({ "issuer": "x", "jwksUri": "https://k8s.example/openid/v1/jwks" }),
                 "https://k8s.example/openid/v1/jwks",
@@ -182,7 +182,7 @@ mod tests {
             let PlatformKeys::Published(source) = &attestor.platform.issuer().unwrap().keys else {
                 panic!("{fields}")
             };
-            assert_eq!(source.place.uri().to_string(), place);
+            assert_eq!(source.location.uri().to_string(), location);
             assert_eq!(source.authority.is_some(), fields.get("certificateAuthority").is_some());
             let shown = serde_json::to_value(&attestor).unwrap();
             assert_eq!(shown["kubernetes"].get("jwksUri"), fields.get("jwksUri"));

@@ -9,10 +9,10 @@ use super::Attestor;
 use serde_json::{Map, Value, json};
 
 /// The fields of a Kubernetes cluster that releases before published keys do not know.
-const PUBLISHED: [&str; 2] = ["jwksUri", "certificateAuthority"];
+const PUBLISHED_KEY_FIELDS: [&str; 2] = ["jwksUri", "certificateAuthority"];
 
 /// `document`, which is that of `attestor`, as it is stored.
-pub(super) fn written(mut document: Value, attestor: &Attestor) -> Value {
+pub(super) fn to_stored(mut document: Value, attestor: &Attestor) -> Value {
     let Some(kubernetes) = document.get_mut("kubernetes").and_then(Value::as_object_mut) else {
         let admission = |admission: &super::Admission| {
             let (account, services) = (&admission.service_account, &admission.services);
@@ -28,17 +28,18 @@ pub(super) fn written(mut document: Value, attestor: &Attestor) -> Value {
         return json!({ "kubernetes": none, "allow": allow });
     };
     if !kubernetes.contains_key("jwks") {
-        let fields =
-            PUBLISHED.into_iter().filter_map(|field| Some((field.to_owned(), kubernetes.remove(field)?)));
+        let fields = PUBLISHED_KEY_FIELDS
+            .into_iter()
+            .filter_map(|field| Some((field.to_owned(), kubernetes.remove(field)?)));
         let published: Map<String, Value> = fields.collect();
         kubernetes.insert("jwks".to_owned(), json!({ "keys": [], "published": published }));
     }
     document
 }
 
-/// The document that [`written`] was given. A set without keys is refused where an attestor is
+/// The document that [`to_stored`] was given. A set without keys is refused where an attestor is
 /// applied, so none that was written looks like this.
-pub(super) fn read(mut stored: Value) -> Value {
+pub(super) fn from_stored(mut stored: Value) -> Value {
     let Some(kubernetes) = stored.get_mut("kubernetes").and_then(Value::as_object_mut) else { return stored };
     let Some(Value::Object(keys)) = kubernetes.get_mut("jwks") else { return stored };
     if keys.get("keys") != Some(&json!([])) {

@@ -88,17 +88,17 @@ fn instances_are_selected_by_what_their_cloud_says_of_them() {
     .unwrap();
     let named = |tenancy: &str, compartment: &str, instance: &str| {
         let terms = [("tenancy", tenancy), ("compartment", compartment), ("instance", instance)];
-        let terms: InstanceTerms = terms.map(|(name, value)| (name, value.to_owned())).into();
-        let found = document.of_instance(&terms).map(|found| found.service_account.clone().unwrap());
+        let terms: InstanceAttributes = terms.map(|(name, value)| (name, value.to_owned())).into();
+        let found = document.instance_admissions(&terms).map(|found| found.service_account.clone().unwrap());
         found.map(|account| account.to_string()).collect::<Vec<_>>()
     };
     assert_eq!(named("t", "c", "i"), ["web", "pay"]);
     assert_eq!(named("t", "d", "i"), ["pay"]);
     assert!(named("t", "d", "j").is_empty() && named("u", "c", "i").is_empty());
     // what the platform does not say is no match
-    assert_eq!(document.of_instance(&vec![("tenancy", "t".to_owned())]).count(), 0);
-    assert_eq!(attestor(&Value::Null).of_instance(&Vec::new()).count(), 0);
-    assert_eq!(attestor(&json!([{ "namespace": "shop" }])).of_instance(&Vec::new()).count(), 0);
+    assert_eq!(document.instance_admissions(&vec![("tenancy", "t".to_owned())]).count(), 0);
+    assert_eq!(attestor(&Value::Null).instance_admissions(&Vec::new()).count(), 0);
+    assert_eq!(attestor(&json!([{ "namespace": "shop" }])).instance_admissions(&Vec::new()).count(), 0);
 }
 
 #[test]
@@ -162,8 +162,8 @@ fn earlier_releases_find_a_cluster_without_keys_that_admits_the_same() {
     ] {
         let read: Attestor = serde_json::from_value(spec).unwrap();
         let document = serde_json::to_value(&read).unwrap();
-        let stored = stored::written(document.clone(), &read);
+        let stored = stored::to_stored(document.clone(), &read);
         assert_eq!(web(&earlier(&stored)), web(&read), "{stored}");
-        assert_eq!(stored::read(stored), document);
+        assert_eq!(stored::from_stored(stored), document);
     }
 }

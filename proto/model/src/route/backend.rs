@@ -1,6 +1,6 @@
 //! Where requests go.
 
-use super::{Filters, Within};
+use super::{BoundedU32, Filters};
 use crate::{ClusterName, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU16;
@@ -28,7 +28,7 @@ pub struct BackendRef {
 /// A share, beside others; 1 unless another is said, and 0 for none at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Weight(Within<0, 1_000_000>);
+pub struct Weight(BoundedU32<0, 1_000_000>);
 
 impl Weight {
     /// The number.
@@ -39,6 +39,6 @@ impl Weight {
 
 impl Default for Weight {
     fn default() -> Self {
-        Self(Within::nearest(1))
+        Self(BoundedU32::clamped(1))
     }
 }

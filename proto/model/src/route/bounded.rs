@@ -9,7 +9,7 @@ use std::ops::{Deref, DerefMut};
 /// A number or a length that is not within its bounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{given} is out of bounds: give {min} to {max}")]
-pub struct OutOfBounds {
+pub struct OutOfBoundsError {
     /// What was given.
     pub given: u64,
     /// The least that is accepted.
@@ -21,16 +21,16 @@ pub struct OutOfBounds {
 /// A number from `MIN` to `MAX`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u32", into = "u32")]
-pub struct Within<const MIN: u32, const MAX: u32>(u32);
+pub struct BoundedU32<const MIN: u32, const MAX: u32>(u32);
 
-impl<const MIN: u32, const MAX: u32> Within<MIN, MAX> {
+impl<const MIN: u32, const MAX: u32> BoundedU32<MIN, MAX> {
     /// The number.
     pub const fn get(self) -> u32 {
         self.0
     }
 
     /// The accepted number that is nearest to `number`: for defaults, which are known to be within.
-    pub const fn nearest(number: u32) -> Self {
+    pub const fn clamped(number: u32) -> Self {
         Self(if number < MIN {
             MIN
         } else if number > MAX {
@@ -41,25 +41,25 @@ impl<const MIN: u32, const MAX: u32> Within<MIN, MAX> {
     }
 }
 
-impl<const MIN: u32, const MAX: u32> TryFrom<u32> for Within<MIN, MAX> {
-    type Error = OutOfBounds;
+impl<const MIN: u32, const MAX: u32> TryFrom<u32> for BoundedU32<MIN, MAX> {
+    type Error = OutOfBoundsError;
 
-    fn try_from(number: u32) -> Result<Self, OutOfBounds> {
+    fn try_from(number: u32) -> Result<Self, OutOfBoundsError> {
         if (MIN..=MAX).contains(&number) {
             Ok(Self(number))
         } else {
-            Err(OutOfBounds { given: number.into(), min: MIN.into(), max: MAX.into() })
+            Err(OutOfBoundsError { given: number.into(), min: MIN.into(), max: MAX.into() })
         }
     }
 }
 
-impl<const MIN: u32, const MAX: u32> From<Within<MIN, MAX>> for u32 {
-    fn from(number: Within<MIN, MAX>) -> Self {
+impl<const MIN: u32, const MAX: u32> From<BoundedU32<MIN, MAX>> for u32 {
+    fn from(number: BoundedU32<MIN, MAX>) -> Self {
         number.0
     }
 }
 
-impl<const MIN: u32, const MAX: u32> fmt::Display for Within<MIN, MAX> {
+impl<const MIN: u32, const MAX: u32> fmt::Display for BoundedU32<MIN, MAX> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
@@ -68,27 +68,27 @@ impl<const MIN: u32, const MAX: u32> fmt::Display for Within<MIN, MAX> {
 /// A list of `MIN` to `MAX` items. Reading one stops at the first item too many.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(transparent)]
-pub struct Few<T, const MIN: usize, const MAX: usize>(Vec<T>);
+pub struct BoundedVec<T, const MIN: usize, const MAX: usize>(Vec<T>);
 
-impl<T, const MIN: usize, const MAX: usize> TryFrom<Vec<T>> for Few<T, MIN, MAX> {
-    type Error = OutOfBounds;
+impl<T, const MIN: usize, const MAX: usize> TryFrom<Vec<T>> for BoundedVec<T, MIN, MAX> {
+    type Error = OutOfBoundsError;
 
-    fn try_from(items: Vec<T>) -> Result<Self, OutOfBounds> {
+    fn try_from(items: Vec<T>) -> Result<Self, OutOfBoundsError> {
         if (MIN..=MAX).contains(&items.len()) {
             Ok(Self(items))
         } else {
-            Err(OutOfBounds { given: items.len() as u64, min: MIN as u64, max: MAX as u64 })
+            Err(OutOfBoundsError { given: items.len() as u64, min: MIN as u64, max: MAX as u64 })
         }
     }
 }
 
-impl<T, const MAX: usize> Default for Few<T, 0, MAX> {
+impl<T, const MAX: usize> Default for BoundedVec<T, 0, MAX> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<T, const MIN: usize, const MAX: usize> Deref for Few<T, MIN, MAX> {
+impl<T, const MIN: usize, const MAX: usize> Deref for BoundedVec<T, MIN, MAX> {
     type Target = [T];
 
     fn deref(&self) -> &[T] {
@@ -96,13 +96,13 @@ impl<T, const MIN: usize, const MAX: usize> Deref for Few<T, MIN, MAX> {
     }
 }
 
-impl<T, const MIN: usize, const MAX: usize> DerefMut for Few<T, MIN, MAX> {
+impl<T, const MIN: usize, const MAX: usize> DerefMut for BoundedVec<T, MIN, MAX> {
     fn deref_mut(&mut self) -> &mut [T] {
         &mut self.0
     }
 }
 
-impl<T, const MIN: usize, const MAX: usize> IntoIterator for Few<T, MIN, MAX> {
+impl<T, const MIN: usize, const MAX: usize> IntoIterator for BoundedVec<T, MIN, MAX> {
     type Item = T;
     type IntoIter = std::vec::IntoIter<T>;
 
@@ -111,7 +111,7 @@ impl<T, const MIN: usize, const MAX: usize> IntoIterator for Few<T, MIN, MAX> {
     }
 }
 
-impl<'a, T, const MIN: usize, const MAX: usize> IntoIterator for &'a Few<T, MIN, MAX> {
+impl<'a, T, const MIN: usize, const MAX: usize> IntoIterator for &'a BoundedVec<T, MIN, MAX> {
     type Item = &'a T;
     type IntoIter = std::slice::Iter<'a, T>;
 
@@ -120,16 +120,20 @@ impl<'a, T, const MIN: usize, const MAX: usize> IntoIterator for &'a Few<T, MIN,
     }
 }
 
-impl<'de, T: Deserialize<'de>, const MIN: usize, const MAX: usize> Deserialize<'de> for Few<T, MIN, MAX> {
+impl<'de, T: Deserialize<'de>, const MIN: usize, const MAX: usize> Deserialize<'de>
+    for BoundedVec<T, MIN, MAX>
+{
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_seq(Items::<T, MIN, MAX>(PhantomData))
+        deserializer.deserialize_seq(BoundedVecVisitor::<T, MIN, MAX>(PhantomData))
     }
 }
 
-struct Items<T, const MIN: usize, const MAX: usize>(PhantomData<T>);
+struct BoundedVecVisitor<T, const MIN: usize, const MAX: usize>(PhantomData<T>);
 
-impl<'de, T: Deserialize<'de>, const MIN: usize, const MAX: usize> Visitor<'de> for Items<T, MIN, MAX> {
-    type Value = Few<T, MIN, MAX>;
+impl<'de, T: Deserialize<'de>, const MIN: usize, const MAX: usize> Visitor<'de>
+    for BoundedVecVisitor<T, MIN, MAX>
+{
+    type Value = BoundedVec<T, MIN, MAX>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "a list of {MIN} to {MAX} items")
@@ -145,7 +149,7 @@ impl<'de, T: Deserialize<'de>, const MIN: usize, const MAX: usize> Visitor<'de> 
             }
             items.push(item);
         }
-        Few::try_from(items).map_err(|error| A::Error::custom(format!("the number of items, {error}")))
+        BoundedVec::try_from(items).map_err(|error| A::Error::custom(format!("the number of items, {error}")))
     }
 }
 
@@ -155,7 +159,7 @@ mod tests {
 
     #[test]
     fn what_is_out_of_bounds_is_refused_with_the_bounds() {
-        type Attempts = Within<1, 10>;
+        type Attempts = BoundedU32<1, 10>;
         assert_eq!(serde_json::from_str::<Attempts>("10").unwrap().get(), 10);
         for bad in ["0", "11", "-1", "1.5", "\"1\""] {
             assert!(serde_json::from_str::<Attempts>(bad).is_err(), "{bad}");
@@ -163,14 +167,14 @@ mod tests {
         let error = serde_json::from_str::<Attempts>("11").unwrap_err().to_string();
         assert!(error.contains("11 is out of bounds: give 1 to 10"), "{error}");
         assert_eq!(
-            (Attempts::nearest(0).get(), Attempts::nearest(3).get(), Attempts::nearest(99).get()),
+            (Attempts::clamped(0).get(), Attempts::clamped(3).get(), Attempts::clamped(99).get()),
             (1, 3, 10)
         );
     }
 
     #[test]
     fn a_list_has_as_many_items_as_its_type_says() {
-        type Pair = Few<u8, 1, 2>;
+        type Pair = BoundedVec<u8, 1, 2>;
         assert_eq!(serde_json::from_str::<Pair>("[1,2]").unwrap()[..], [1, 2]);
         for bad in ["[]", "[1,2,3]", "1"] {
             assert!(serde_json::from_str::<Pair>(bad).is_err(), "{bad}");

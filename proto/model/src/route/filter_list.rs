@@ -1,24 +1,24 @@
 //! The filters of a rule: a list in documents, as in the Gateway API, and here each in its place.
 
-use super::{Cors, Fault, Few, HeaderModifier, Mirror, Redirect, Rewrite};
+use super::{BoundedVec, Cors, FaultInjection, HeaderModifier, RequestMirror, RequestRedirect, UrlRewrite};
 use serde::{Deserialize, Serialize};
 
 /// What a rule does to its requests and their answers. The order in the document means nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Few<FilterDoc, 0, 16>", into = "Vec<FilterDoc>")]
+#[serde(try_from = "BoundedVec<FilterDoc, 0, 16>", into = "Vec<FilterDoc>")]
 pub struct Filters {
     /// Headers of the request.
     pub request_headers: Option<HeaderModifier>,
     /// Headers of the answer.
     pub response_headers: Option<HeaderModifier>,
     /// Another host or path. A rule that redirects has none.
-    pub rewrite: Option<Rewrite>,
+    pub rewrite: Option<UrlRewrite>,
     /// The answer is a redirect, and no server sees the request.
-    pub redirect: Option<Redirect>,
+    pub redirect: Option<RequestRedirect>,
     /// Copies.
-    pub mirrors: Vec<Mirror>,
+    pub mirrors: Vec<RequestMirror>,
     /// Trouble made on purpose.
-    pub fault: Option<Fault>,
+    pub fault: Option<FaultInjection>,
     /// What browsers are told of scripts that come from elsewhere.
     pub cors: Option<Cors>,
 }
@@ -30,7 +30,7 @@ impl Filters {
     }
 
     /// Why these cannot be the filters of a backend; nothing if they can.
-    pub(super) fn mistake_at_backend(&self) -> Option<&'static str> {
+    pub(super) fn backend_filter_error(&self) -> Option<&'static str> {
         let for_all = self.redirect.is_some() || self.fault.is_some() || self.cors.is_some();
         for_all.then_some(
             "the filters of a backend are for requests that are sent there: write requestRedirect, faultInjection and cors in the \
@@ -53,13 +53,13 @@ struct FilterDoc {
     #[serde(skip_serializing_if = "Option::is_none")]
     response_header_modifier: Option<HeaderModifier>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    url_rewrite: Option<Rewrite>,
+    url_rewrite: Option<UrlRewrite>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    request_redirect: Option<Redirect>,
+    request_redirect: Option<RequestRedirect>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    request_mirror: Option<Mirror>,
+    request_mirror: Option<RequestMirror>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    fault_injection: Option<Fault>,
+    fault_injection: Option<FaultInjection>,
     #[serde(skip_serializing_if = "Option::is_none")]
     cors: Option<Cors>,
 }
@@ -91,7 +91,7 @@ impl FilterDoc {
         ];
         let mut given = given.into_iter().filter_map(|(is, kind)| is.then_some(kind));
         match (given.next(), given.next()) {
-            (Some(kind), None) if self.r#type.is_none_or(|said| said == kind) => Ok(kind),
+            (Some(kind), None) if self.r#type.is_none_or(|declared| declared == kind) => Ok(kind),
             (Some(_), None) => {
                 Err("its type is another than its field: write the field of that name, or leave type out")
             }
@@ -101,41 +101,40 @@ impl FilterDoc {
     }
 }
 
-impl TryFrom<Few<FilterDoc, 0, 16>> for Filters {
+impl TryFrom<BoundedVec<FilterDoc, 0, 16>> for Filters {
     type Error = String;
 
-    fn try_from(docs: Few<FilterDoc, 0, 16>) -> Result<Self, String> {
-        let (mut filters, mut mistakes) = (Self::default(), Vec::new());
+    fn try_from(docs: BoundedVec<FilterDoc, 0, 16>) -> Result<Self, String> {
+        let (mut filters, mut errors) = (Self::default(), Vec::new());
         for (at, doc) in docs.into_iter().enumerate() {
             match doc.kind() {
-                Err(mistake) => mistakes.push(format!("filter {at}: {mistake}")),
-                Ok(kind) if !filters.take(doc) => {
-                    mistakes
-                        .push(format!("filter {at}: there is one {kind:?} already: write all of it there"));
+                Err(error) => errors.push(format!("filter {at}: {error}")),
+                Ok(kind) if !filters.insert(doc) => {
+                    errors.push(format!("filter {at}: there is one {kind:?} already: write all of it there"));
                 }
                 Ok(_) => {}
             }
         }
         if filters.mirrors.len() > MAX_MIRRORS {
-            mistakes.push(format!("there are more than {MAX_MIRRORS} mirrors"));
+            errors.push(format!("there are more than {MAX_MIRRORS} mirrors"));
         }
         if filters.redirect.is_some() && filters.rewrite.is_some() {
-            mistakes.push(
+            errors.push(
                 "a redirected request is sent to no server: take urlRewrite or requestRedirect out"
                     .to_owned(),
             );
         }
-        if mistakes.is_empty() { Ok(filters) } else { Err(mistakes.join("; ")) }
+        if errors.is_empty() { Ok(filters) } else { Err(errors.join("; ")) }
     }
 }
 
 impl Filters {
     /// Puts a filter in its place, if that is free.
-    fn take(&mut self, doc: FilterDoc) -> bool {
-        fn put<T>(place: &mut Option<T>, filter: Option<T>) -> bool {
-            let free = place.is_none() || filter.is_none();
+    fn insert(&mut self, doc: FilterDoc) -> bool {
+        fn put<T>(slot: &mut Option<T>, filter: Option<T>) -> bool {
+            let free = slot.is_none() || filter.is_none();
             if filter.is_some() && free {
-                *place = filter;
+                *slot = filter;
             }
             free
         }

@@ -1,8 +1,8 @@
 //! What is done to requests and answers on their way.
 
 use super::{
-    AbsolutePath, BackendRef, EditableHeader, Few, GrpcCode, HeaderMatch, HeaderText, Hostname, Percent,
-    Span, Within, checked::checked,
+    AbsolutePath, BackendRef, BoundedU32, BoundedVec, EditableHeader, GrpcCode, HeaderMatch, HeaderText,
+    Hostname, Percent, RouteDuration, validate::checked,
 };
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU16;
@@ -13,19 +13,19 @@ use std::num::NonZeroU16;
 pub struct HeaderModifier {
     /// In place of what was there.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    pub set: Few<HeaderValue, 0, 16>,
+    pub set: BoundedVec<HeaderEntry, 0, 16>,
     /// Beside what was there.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    pub add: Few<HeaderValue, 0, 16>,
+    pub add: BoundedVec<HeaderEntry, 0, 16>,
     /// What is taken away.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    pub remove: Few<EditableHeader, 0, 16>,
+    pub remove: BoundedVec<EditableHeader, 0, 16>,
 }
 
 /// A header to set or add.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct HeaderValue {
+pub struct HeaderEntry {
     /// Its name.
     pub name: EditableHeader,
     /// Its value.
@@ -34,7 +34,7 @@ pub struct HeaderValue {
 
 /// What becomes of the path. A query stays as it is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "PathDoc", into = "PathDoc")]
+#[serde(try_from = "PathModifierDoc", into = "PathModifierDoc")]
 pub enum PathModifier {
     /// It is replaced.
     Full(AbsolutePath),
@@ -44,7 +44,7 @@ pub enum PathModifier {
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-struct PathDoc {
+struct PathModifierDoc {
     #[serde(skip_serializing_if = "Option::is_none")]
     r#type: Option<PathModifierType>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -59,10 +59,10 @@ enum PathModifierType {
     ReplacePrefixMatch,
 }
 
-impl TryFrom<PathDoc> for PathModifier {
+impl TryFrom<PathModifierDoc> for PathModifier {
     type Error = &'static str;
 
-    fn try_from(doc: PathDoc) -> Result<Self, &'static str> {
+    fn try_from(doc: PathModifierDoc) -> Result<Self, &'static str> {
         use PathModifierType::{ReplaceFullPath, ReplacePrefixMatch};
         match (doc.r#type, doc.replace_full_path, doc.replace_prefix_match) {
             (None | Some(ReplaceFullPath), Some(path), None) => Ok(Self::Full(path)),
@@ -74,7 +74,7 @@ impl TryFrom<PathDoc> for PathModifier {
     }
 }
 
-impl From<PathModifier> for PathDoc {
+impl From<PathModifier> for PathModifierDoc {
     fn from(path: PathModifier) -> Self {
         let (r#type, full, prefix) = match path {
             PathModifier::Full(path) => (PathModifierType::ReplaceFullPath, Some(path), None),
@@ -87,7 +87,7 @@ impl From<PathModifier> for PathDoc {
 /// Another host or path for the server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Rewrite {
+pub struct UrlRewrite {
     /// In place of the host that the client named.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hostname: Option<Hostname>,
@@ -99,10 +99,10 @@ pub struct Rewrite {
 /// An answer that sends the client elsewhere. What is left out stays as the client asked for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-pub struct Redirect {
+pub struct RequestRedirect {
     /// Its scheme.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub scheme: Option<Scheme>,
+    pub scheme: Option<RedirectScheme>,
     /// Its host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hostname: Option<Hostname>,
@@ -119,7 +119,7 @@ pub struct Redirect {
 /// A scheme that a redirect can name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Scheme {
+pub enum RedirectScheme {
     /// `http`, port 80.
     Http,
     /// `https`, port 443.
@@ -158,7 +158,7 @@ impl From<RedirectStatus> for u16 {
 /// A copy of requests, whose answers nobody sees.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub struct Mirror {
+pub struct RequestMirror {
     /// Where the copies go. Its weight means nothing.
     pub backend_ref: BackendRef,
     /// The share of requests that are copied.
@@ -173,22 +173,22 @@ fn all() -> Percent {
 /// Trouble made on purpose, to see what callers make of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", default, deny_unknown_fields)]
-pub struct Fault {
+pub struct FaultInjection {
     /// Requests that wait before they go on.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub delay: Option<Delay>,
+    pub delay: Option<FaultDelay>,
     /// Requests that are answered with an error.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub abort: Option<Abort>,
+    pub abort: Option<FaultAbort>,
     /// Only requests with all of these headers are troubled.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    pub headers: Few<HeaderMatch, 0, 16>,
+    pub headers: BoundedVec<HeaderMatch, 0, 16>,
 }
 
-checked!(Fault);
+checked!(FaultInjection);
 
-impl Fault {
-    fn mistakes(&self) -> Vec<&'static str> {
+impl FaultInjection {
+    fn validation_errors(&self) -> Vec<&'static str> {
         let nothing = self.delay.is_none() && self.abort.is_none();
         nothing.then_some("it does nothing: give a delay, an abort, or both").into_iter().collect()
     }
@@ -197,33 +197,33 @@ impl Fault {
 /// A delay for a share of requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Delay {
+pub struct FaultDelay {
     /// The share.
     #[serde(default = "all")]
     pub percent: Percent,
     /// How long.
-    pub duration: Span,
+    pub duration: RouteDuration,
 }
 
 /// An error for a share of requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", deny_unknown_fields, rename_all = "camelCase")]
-pub struct Abort {
+pub struct FaultAbort {
     /// The share.
     #[serde(default = "all")]
     pub percent: Percent,
     /// The HTTP status that it has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub status_code: Option<Within<400, 599>>,
+    pub status_code: Option<BoundedU32<400, 599>>,
     /// Or the gRPC status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grpc_status: Option<GrpcCode>,
 }
 
-checked!(Abort);
+checked!(FaultAbort);
 
-impl Abort {
-    fn mistakes(&self) -> Vec<&'static str> {
+impl FaultAbort {
+    fn validation_errors(&self) -> Vec<&'static str> {
         let one = self.status_code.is_some() != self.grpc_status.is_some();
         (!one).then_some("give statusCode or grpcStatus, one of them").into_iter().collect()
     }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// A condition on the gRPC service, the method, or both.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "MethodDoc", into = "MethodDoc")]
+#[serde(try_from = "GrpcMethodDoc", into = "GrpcMethodDoc")]
 pub enum GrpcMethodMatch {
     /// This service, with all its methods.
     Service(GrpcName),
@@ -19,7 +19,7 @@ pub enum GrpcMethodMatch {
 }
 
 impl GrpcMethodMatch {
-    pub(super) fn patterns(&self) -> usize {
+    pub(super) fn regex_count(&self) -> usize {
         // both are compiled into one
         usize::from(matches!(self, Self::Patterns(..)))
     }
@@ -27,9 +27,9 @@ impl GrpcMethodMatch {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct MethodDoc {
+struct GrpcMethodDoc {
     #[serde(default)]
-    r#type: MethodType,
+    r#type: GrpcMatchType,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     service: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -37,24 +37,24 @@ struct MethodDoc {
 }
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
-enum MethodType {
+enum GrpcMatchType {
     #[default]
     Exact,
     RegularExpression,
 }
 
-impl TryFrom<MethodDoc> for GrpcMethodMatch {
+impl TryFrom<GrpcMethodDoc> for GrpcMethodMatch {
     type Error = ParseError;
 
-    fn try_from(doc: MethodDoc) -> Result<Self, ParseError> {
+    fn try_from(doc: GrpcMethodDoc) -> Result<Self, ParseError> {
         match (doc.r#type, doc.service, doc.method) {
             (_, None, None) => Err(ParseError::new("gRPC method", "", "give a service, a method, or both")),
-            (MethodType::Exact, Some(service), None) => Ok(Self::Service(service.parse()?)),
-            (MethodType::Exact, None, Some(method)) => Ok(Self::Method(method.parse()?)),
-            (MethodType::Exact, Some(service), Some(method)) => {
+            (GrpcMatchType::Exact, Some(service), None) => Ok(Self::Service(service.parse()?)),
+            (GrpcMatchType::Exact, None, Some(method)) => Ok(Self::Method(method.parse()?)),
+            (GrpcMatchType::Exact, Some(service), Some(method)) => {
                 Ok(Self::Exact(service.parse()?, method.parse()?))
             }
-            (MethodType::RegularExpression, service, method) => {
+            (GrpcMatchType::RegularExpression, service, method) => {
                 let pattern = |text: Option<String>| text.map(|text| text.parse()).transpose();
                 Ok(Self::Patterns(pattern(service)?, pattern(method)?))
             }
@@ -62,10 +62,10 @@ impl TryFrom<MethodDoc> for GrpcMethodMatch {
     }
 }
 
-impl From<GrpcMethodMatch> for MethodDoc {
+impl From<GrpcMethodMatch> for GrpcMethodDoc {
     fn from(method: GrpcMethodMatch) -> Self {
         let exact = |service: Option<GrpcName>, method: Option<GrpcName>| Self {
-            r#type: MethodType::Exact,
+            r#type: GrpcMatchType::Exact,
             service: service.map(String::from),
             method: method.map(String::from),
         };
@@ -74,7 +74,7 @@ impl From<GrpcMethodMatch> for MethodDoc {
             GrpcMethodMatch::Method(method) => exact(None, Some(method)),
             GrpcMethodMatch::Exact(service, method) => exact(Some(service), Some(method)),
             GrpcMethodMatch::Patterns(service, method) => Self {
-                r#type: MethodType::RegularExpression,
+                r#type: GrpcMatchType::RegularExpression,
                 service: service.map(String::from),
                 method: method.map(String::from),
             },

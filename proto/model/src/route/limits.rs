@@ -1,6 +1,6 @@
 //! How much a service is asked for.
 
-use super::{CookieKey, HeaderKey, Percent, Span, Within, checked::checked};
+use super::{BoundedU32, CookieKey, HeaderKey, Percent, RouteDuration, validate::checked};
 use serde::{Deserialize, Serialize};
 
 /// How many requests pass.
@@ -8,19 +8,20 @@ use serde::{Deserialize, Serialize};
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct RateLimit {
     /// How many in the long run.
-    pub requests_per_second: Within<1, 1_000_000>,
+    pub requests_per_second: BoundedU32<1, 1_000_000>,
     /// How many at once after a pause; without it, those of a second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub burst: Option<Within<1, 1_000_000>>,
-    /// Who counts, and what; without it, [`RatePer::Sidecar`]. Releases before this field read no route that has it.
+    pub burst: Option<BoundedU32<1, 1_000_000>>,
+    /// Who counts, and what; without it, [`RateLimitScope::Sidecar`]. Releases before this field
+    /// read no route that has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub per: Option<RatePer>,
+    pub per: Option<RateLimitScope>,
 }
 
 /// Who counts the requests of a rule. Each counts for itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum RatePer {
+pub enum RateLimitScope {
     /// Each sidecar of a caller counts what it sends.
     Sidecar,
     /// Each sidecar of the service counts what every client sends it: all that have one identity together.
@@ -40,23 +41,23 @@ impl RateLimit {
 pub struct CircuitBreaker {
     /// Requests that are under way to a backend.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_requests: Option<Within<1, 1_000_000>>,
+    pub max_requests: Option<BoundedU32<1, 1_000_000>>,
     /// Requests that wait until one of those is over; what is more is refused at once.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_pending_requests: Option<Within<1, 1_000_000>>,
+    pub max_pending_requests: Option<BoundedU32<1, 1_000_000>>,
     /// Connections to a backend on a port whose requests are not looked at.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_connections: Option<Within<1, 1_000_000>>,
+    pub max_connections: Option<BoundedU32<1, 1_000_000>>,
     /// So many errors in a row open it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub consecutive_errors: Option<Within<1, 10_000>>,
+    pub consecutive_errors: Option<BoundedU32<1, 10_000>>,
     /// So few successes open it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub success_rate: Option<SuccessRate>,
     /// How long it stays open the first time. It doubles each time that probes fail.
-    pub open_for: Span,
+    pub open_for: RouteDuration,
     /// So many requests, one after the other, must succeed before it closes.
-    pub probes: Within<1, 100>,
+    pub probes: BoundedU32<1, 100>,
 }
 
 checked!(CircuitBreaker);
@@ -69,22 +70,22 @@ impl Default for CircuitBreaker {
             max_connections: None,
             consecutive_errors: None,
             success_rate: None,
-            open_for: Span::millis(5000),
-            probes: Within::nearest(3),
+            open_for: RouteDuration::millis(5000),
+            probes: BoundedU32::clamped(3),
         }
     }
 }
 
 impl CircuitBreaker {
-    fn mistakes(&self) -> Vec<&'static str> {
+    fn validation_errors(&self) -> Vec<&'static str> {
         let unlimited = Self { open_for: self.open_for, probes: self.probes, ..Self::default() };
         let nothing = *self == unlimited;
         let endless = self.max_pending_requests.is_some() && self.max_requests.is_none();
-        let mistakes = [
+        let validation_errors = [
             nothing.then_some("it limits nothing: give a maximum, consecutiveErrors or successRate"),
             endless.then_some("no request ever waits: give maxRequests, or take maxPendingRequests out"),
         ];
-        mistakes.into_iter().flatten().collect()
+        validation_errors.into_iter().flatten().collect()
     }
 }
 
@@ -96,18 +97,18 @@ pub struct SuccessRate {
     pub percent: Percent,
     /// Of the requests of this time.
     #[serde(default = "ten_seconds")]
-    pub window: Span,
+    pub window: RouteDuration,
     /// With fewer requests than this nothing is concluded.
     #[serde(default = "twenty")]
-    pub min_requests: Within<1, 1_000_000>,
+    pub min_requests: BoundedU32<1, 1_000_000>,
 }
 
-fn ten_seconds() -> Span {
-    Span::millis(10_000)
+fn ten_seconds() -> RouteDuration {
+    RouteDuration::millis(10_000)
 }
 
-fn twenty() -> Within<1, 1_000_000> {
-    Within::nearest(20)
+fn twenty() -> BoundedU32<1, 1_000_000> {
+    BoundedU32::clamped(20)
 }
 
 /// What requests have in common that go to the same endpoint, as long as there is that endpoint.

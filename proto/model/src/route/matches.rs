@@ -1,6 +1,6 @@
 //! Which requests a rule is for.
 
-use super::{AbsolutePath, Few, GrpcMethodMatch, HeaderKey, HttpMethod, Pattern, QueryKey};
+use super::{AbsolutePath, BoundedVec, GrpcMethodMatch, HeaderKey, HttpMethod, Pattern, QueryKey};
 use crate::ParseError;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Visitor};
@@ -19,10 +19,10 @@ pub struct RouteMatch {
     pub method: Option<MethodMatch>,
     /// Headers that it has.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    pub headers: Few<HeaderMatch, 0, 16>,
+    pub headers: BoundedVec<HeaderMatch, 0, 16>,
     /// Parameters of its query.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    pub query_params: Few<QueryMatch, 0, 16>,
+    pub query_params: BoundedVec<QueryMatch, 0, 16>,
 }
 
 impl RouteMatch {
@@ -37,22 +37,23 @@ impl RouteMatch {
     }
 
     /// How many regular expressions it has.
-    pub fn patterns(&self) -> usize {
+    pub fn regex_count(&self) -> usize {
         let path = usize::from(matches!(self.path, Some(PathMatch::Pattern(_))));
         let method = match &self.method {
-            Some(MethodMatch::Grpc(method)) => method.patterns(),
+            Some(MethodMatch::Grpc(method)) => method.regex_count(),
             _ => 0,
         };
-        let headers = self.headers.iter().filter(|header| matches!(header.test, Test::Pattern(_))).count();
+        let headers =
+            self.headers.iter().filter(|header| matches!(header.test, ValueMatch::Pattern(_))).count();
         path + method
             + headers
-            + self.query_params.iter().filter(|query| matches!(query.test, Test::Pattern(_))).count()
+            + self.query_params.iter().filter(|query| matches!(query.test, ValueMatch::Pattern(_))).count()
     }
 }
 
 /// A condition on the path, which is compared in its normal form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "PathDoc", into = "PathDoc")]
+#[serde(try_from = "PathMatchDoc", into = "PathMatchDoc")]
 pub enum PathMatch {
     /// It is this one.
     Exact(AbsolutePath),
@@ -64,15 +65,15 @@ pub enum PathMatch {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct PathDoc {
+struct PathMatchDoc {
     #[serde(default)]
-    r#type: PathType,
+    r#type: PathMatchType,
     #[serde(default = "root")]
     value: String,
 }
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
-enum PathType {
+enum PathMatchType {
     Exact,
     #[default]
     PathPrefix,
@@ -83,24 +84,24 @@ fn root() -> String {
     "/".to_owned()
 }
 
-impl TryFrom<PathDoc> for PathMatch {
+impl TryFrom<PathMatchDoc> for PathMatch {
     type Error = ParseError;
 
-    fn try_from(doc: PathDoc) -> Result<Self, ParseError> {
+    fn try_from(doc: PathMatchDoc) -> Result<Self, ParseError> {
         Ok(match doc.r#type {
-            PathType::Exact => Self::Exact(doc.value.parse()?),
-            PathType::PathPrefix => Self::Prefix(doc.value.parse()?),
-            PathType::RegularExpression => Self::Pattern(doc.value.parse()?),
+            PathMatchType::Exact => Self::Exact(doc.value.parse()?),
+            PathMatchType::PathPrefix => Self::Prefix(doc.value.parse()?),
+            PathMatchType::RegularExpression => Self::Pattern(doc.value.parse()?),
         })
     }
 }
 
-impl From<PathMatch> for PathDoc {
+impl From<PathMatch> for PathMatchDoc {
     fn from(path: PathMatch) -> Self {
         let (r#type, value) = match path {
-            PathMatch::Exact(path) => (PathType::Exact, path.into()),
-            PathMatch::Prefix(path) => (PathType::PathPrefix, path.into()),
-            PathMatch::Pattern(pattern) => (PathType::RegularExpression, pattern.into()),
+            PathMatch::Exact(path) => (PathMatchType::Exact, path.into()),
+            PathMatch::Prefix(path) => (PathMatchType::PathPrefix, path.into()),
+            PathMatch::Pattern(pattern) => (PathMatchType::RegularExpression, pattern.into()),
         };
         Self { r#type, value }
     }
@@ -126,9 +127,9 @@ impl Serialize for MethodMatch {
 
 impl<'de> Deserialize<'de> for MethodMatch {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Either;
+        struct MethodMatchVisitor;
 
-        impl<'de> Visitor<'de> for Either {
+        impl<'de> Visitor<'de> for MethodMatchVisitor {
             type Value = MethodMatch;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -144,7 +145,7 @@ impl<'de> Deserialize<'de> for MethodMatch {
             }
         }
 
-        deserializer.deserialize_any(Either)
+        deserializer.deserialize_any(MethodMatchVisitor)
     }
 }
 
@@ -156,20 +157,20 @@ pub type QueryMatch = FieldMatch<QueryKey>;
 /// A condition on something with a name and a value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
-    try_from = "FieldDoc<N>",
-    into = "FieldDoc<N>",
+    try_from = "FieldMatchDoc<N>",
+    into = "FieldMatchDoc<N>",
     bound(serialize = "N: Clone + Serialize", deserialize = "N: Deserialize<'de>")
 )]
 pub struct FieldMatch<N> {
     /// What it is called.
     pub name: N,
     /// What holds for its value.
-    pub test: Test,
+    pub test: ValueMatch,
 }
 
 /// A condition on a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Test {
+pub enum ValueMatch {
     /// It is this one.
     Exact(String),
     /// All of it matches this.
@@ -180,49 +181,49 @@ pub enum Test {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct FieldDoc<N> {
+struct FieldMatchDoc<N> {
     #[serde(default)]
-    r#type: TestType,
+    r#type: ValueMatchType,
     name: N,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value: Option<String>,
 }
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
-enum TestType {
+enum ValueMatchType {
     #[default]
     Exact,
     RegularExpression,
     Present,
 }
 
-impl<N> TryFrom<FieldDoc<N>> for FieldMatch<N> {
+impl<N> TryFrom<FieldMatchDoc<N>> for FieldMatch<N> {
     type Error = ParseError;
 
-    fn try_from(doc: FieldDoc<N>) -> Result<Self, ParseError> {
+    fn try_from(doc: FieldMatchDoc<N>) -> Result<Self, ParseError> {
         let wrong = |value: &str, rule| Err(ParseError::new("value to compare with", value, rule));
         let test = match (doc.r#type, doc.value) {
-            (TestType::Present, None) => Test::Present,
-            (TestType::Present, Some(value)) => {
+            (ValueMatchType::Present, None) => ValueMatch::Present,
+            (ValueMatchType::Present, Some(value)) => {
                 return wrong(&value, "Present asks for no value: leave value out, or type");
             }
             (_, None) => return wrong("", "give a value, or `type: Present`"),
-            (TestType::Exact, Some(value)) if value.len() > 4096 => {
+            (ValueMatchType::Exact, Some(value)) if value.len() > 4096 => {
                 return wrong(&value, "write at most 4096 bytes");
             }
-            (TestType::Exact, Some(value)) => Test::Exact(value),
-            (TestType::RegularExpression, Some(value)) => Test::Pattern(value.parse()?),
+            (ValueMatchType::Exact, Some(value)) => ValueMatch::Exact(value),
+            (ValueMatchType::RegularExpression, Some(value)) => ValueMatch::Pattern(value.parse()?),
         };
         Ok(Self { name: doc.name, test })
     }
 }
 
-impl<N> From<FieldMatch<N>> for FieldDoc<N> {
+impl<N> From<FieldMatch<N>> for FieldMatchDoc<N> {
     fn from(field: FieldMatch<N>) -> Self {
         let (r#type, value) = match field.test {
-            Test::Exact(value) => (TestType::Exact, Some(value)),
-            Test::Pattern(pattern) => (TestType::RegularExpression, Some(pattern.into())),
-            Test::Present => (TestType::Present, None),
+            ValueMatch::Exact(value) => (ValueMatchType::Exact, Some(value)),
+            ValueMatch::Pattern(pattern) => (ValueMatchType::RegularExpression, Some(pattern.into())),
+            ValueMatch::Present => (ValueMatchType::Present, None),
         };
         Self { r#type, name: field.name, value }
     }

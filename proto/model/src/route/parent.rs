@@ -1,6 +1,6 @@
 //! For whose requests a route is.
 
-use super::Few;
+use super::BoundedVec;
 use crate::{Label, ServiceName, SpiffeId, SpiffeRole};
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU16;
@@ -16,7 +16,7 @@ pub struct ParentRef {
     pub port: Option<NonZeroU16>,
     /// The callers whose requests it is for; without any, all that no other route names.
     #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
-    pub from: Few<RouteCaller, 0, 16>,
+    pub from: BoundedVec<RouteCaller, 0, 16>,
 }
 
 /// Callers that a route names.
@@ -37,13 +37,13 @@ impl ParentRef {
     }
 
     /// Whether requests of `caller` may follow it.
-    pub fn concerns(&self, caller: &SpiffeId) -> bool {
-        self.is_for_all() || self.from.iter().any(|from| from.names(caller))
+    pub fn applies_to(&self, caller: &SpiffeId) -> bool {
+        self.is_for_all() || self.from.iter().any(|from| from.matches(caller))
     }
 }
 
 impl RouteCaller {
-    fn names(&self, caller: &SpiffeId) -> bool {
+    fn matches(&self, caller: &SpiffeId) -> bool {
         match caller.role() {
             SpiffeRole::Workload { namespace, account } => {
                 namespace == self.namespace

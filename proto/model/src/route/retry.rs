@@ -1,26 +1,26 @@
 //! How long a request may take, and what is tried again.
 
-use super::{Few, GrpcCode, Percent, Span, Within, checked::checked};
+use super::{BoundedU32, BoundedVec, GrpcCode, Percent, RouteDuration, validate::checked};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// How long things may take. Without a limit, and with one of zero (`0s`, as in an HTTPRoute), as long as the caller waits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", default, deny_unknown_fields, rename_all = "camelCase")]
-pub struct Timeouts {
+pub struct RouteTimeouts {
     /// The whole request, with all that is tried for it.
     #[serde(deserialize_with = "limit", skip_serializing_if = "Option::is_none")]
-    pub request: Option<Span>,
+    pub request: Option<RouteDuration>,
     /// Each try, until its answer begins.
     #[serde(deserialize_with = "limit", skip_serializing_if = "Option::is_none")]
-    pub backend_request: Option<Span>,
+    pub backend_request: Option<RouteDuration>,
     /// Each try, until all of its answer has come: what `backendRequest` is in an HTTPRoute.
     #[serde(deserialize_with = "limit", skip_serializing_if = "Option::is_none")]
-    pub backend_response: Option<Span>,
+    pub backend_response: Option<RouteDuration>,
 }
 
 /// A time, or none for one of zero.
-fn limit<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Span>, D::Error> {
+fn limit<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<RouteDuration>, D::Error> {
     let text = Option::<String>::deserialize(deserializer)?;
     text.filter(|text| !is_zero(text)).map(|text| text.parse().map_err(D::Error::custom)).transpose()
 }
@@ -34,78 +34,79 @@ fn is_zero(text: &str) -> bool {
     })
 }
 
-checked!(Timeouts);
+checked!(RouteTimeouts);
 
-impl Timeouts {
-    fn mistakes(&self) -> Vec<&'static str> {
-        let longer =
-            |each: Option<Span>| self.request.zip(each).is_some_and(|(request, each)| each > request);
+impl RouteTimeouts {
+    fn validation_errors(&self) -> Vec<&'static str> {
+        let longer = |each: Option<RouteDuration>| {
+            self.request.zip(each).is_some_and(|(request, each)| each > request)
+        };
         let never =
             self.backend_request.zip(self.backend_response).is_some_and(|(begins, ends)| begins > ends);
-        let mistakes = [
+        let validation_errors = [
             longer(self.backend_request)
                 .then_some("backendRequest is longer than request: no try could take so long"),
             longer(self.backend_response)
                 .then_some("backendResponse is longer than request: no try could take so long"),
             never.then_some("backendRequest is longer than backendResponse: an answer begins before it ends"),
         ];
-        mistakes.into_iter().flatten().collect()
+        validation_errors.into_iter().flatten().collect()
     }
 }
 
 /// What is tried again, how often, and when.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", default, deny_unknown_fields, rename_all = "camelCase")]
-pub struct Retry {
+pub struct RetryPolicy {
     /// How many tries may follow the first.
-    pub attempts: Within<1, 10>,
+    pub attempts: BoundedU32<1, 10>,
     /// What went wrong. What is not said to be tried again is passed on.
-    pub on: Few<RetryOn, 0, 5>,
+    pub on: BoundedVec<RetryOn, 0, 5>,
     /// HTTP statuses that are tried again.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    pub codes: Few<Within<400, 599>, 0, 32>,
+    pub codes: BoundedVec<BoundedU32<400, 599>, 0, 32>,
     /// gRPC statuses that are tried again, while nothing but the status was answered.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    pub grpc_codes: Few<GrpcCode, 0, 16>,
+    pub grpc_codes: BoundedVec<GrpcCode, 0, 16>,
     /// Requests may be repeated whatever their method is: the service does not mind.
     pub idempotent: bool,
     /// The longest pause before the second try. It doubles with each further one.
-    pub backoff: Span,
+    pub backoff: RouteDuration,
     /// The longest pause at all.
-    pub max_backoff: Span,
+    pub max_backoff: RouteDuration,
     /// How much retries may add to the load.
-    pub budget: RetryBudget,
+    pub budget: RetryBudgetSpec,
 }
 
-checked!(Retry);
+checked!(RetryPolicy);
 
-impl Default for Retry {
+impl Default for RetryPolicy {
     fn default() -> Self {
         let on = vec![RetryOn::ConnectFailure, RetryOn::Refused, RetryOn::ResetBeforeResponse];
         Self {
-            attempts: Within::nearest(1),
-            on: Few::try_from(on).unwrap_or_default(),
-            codes: Few::default(),
-            grpc_codes: Few::default(),
+            attempts: BoundedU32::clamped(1),
+            on: BoundedVec::try_from(on).unwrap_or_default(),
+            codes: BoundedVec::default(),
+            grpc_codes: BoundedVec::default(),
             idempotent: false,
-            backoff: Span::millis(25),
-            max_backoff: Span::millis(250),
-            budget: RetryBudget::default(),
+            backoff: RouteDuration::millis(25),
+            max_backoff: RouteDuration::millis(250),
+            budget: RetryBudgetSpec::default(),
         }
     }
 }
 
-impl Retry {
-    fn mistakes(&self) -> Vec<&'static str> {
+impl RetryPolicy {
+    fn validation_errors(&self) -> Vec<&'static str> {
         let nothing = self.on.is_empty() && self.codes.is_empty() && self.grpc_codes.is_empty();
         let order = self.max_backoff < self.backoff;
-        let mistakes = [
+        let validation_errors = [
             nothing.then_some(
                 "it tries nothing again: name conditions in on, codes or grpcCodes, or leave retry out",
             ),
             order.then_some("maxBackoff is shorter than backoff"),
         ];
-        mistakes.into_iter().flatten().collect()
+        validation_errors.into_iter().flatten().collect()
     }
 }
 
@@ -132,27 +133,27 @@ pub enum RetryOn {
 /// A second try beside the first, for requests that may be carried out twice. The first answer counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub struct Hedge {
+pub struct HedgePolicy {
     /// How long the first endpoint has for its answer before another one is asked, too.
-    pub after: Span,
+    pub after: RouteDuration,
     /// How much second tries may add to the load.
     #[serde(default)]
-    pub budget: RetryBudget,
+    pub budget: RetryBudgetSpec,
 }
 
 /// How many of the requests of the last ten seconds may be retries: the larger of two numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-pub struct RetryBudget {
+pub struct RetryBudgetSpec {
     /// For a hundred requests, so many retries.
     pub percent: Percent,
     /// For a second, so many retries, however few requests there are.
-    pub min_per_second: Within<0, 10_000>,
+    pub min_per_second: BoundedU32<0, 10_000>,
 }
 
-impl Default for RetryBudget {
+impl Default for RetryBudgetSpec {
     /// A fifth more load is what a service that is in trouble can be expected to bear.
     fn default() -> Self {
-        Self { percent: Percent::whole(20), min_per_second: Within::nearest(1) }
+        Self { percent: Percent::whole(20), min_per_second: BoundedU32::clamped(1) }
     }
 }

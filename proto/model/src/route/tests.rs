@@ -195,7 +195,7 @@ fn each_mistake_is_refused_with_its_cause() {
 #[test]
 fn a_timeout_of_zero_is_no_limit() {
     let route = with_rule(&json!({ "timeouts": { "request": "0s", "backendRequest": "0ms" } })).unwrap();
-    assert_eq!(route.rules[0].timeouts, Some(Timeouts::default()));
+    assert_eq!(route.rules[0].timeouts, Some(RouteTimeouts::default()));
 }
 
 #[test]
@@ -245,7 +245,7 @@ fn the_first_release_gets_what_it_can_read() {
         }],
     });
     assert_eq!(serde_json::to_value(route.for_first_release()).unwrap(), first);
-    assert!(route.is_of_later_release() && !read(&first).unwrap().is_of_later_release());
+    assert!(route.needs_later_release() && !read(&first).unwrap().needs_later_release());
 }
 
 #[test]
@@ -257,7 +257,7 @@ fn a_route_names_its_callers() {
     let route = read(&json!({ "parentRefs": parents, "rules": [{}] })).unwrap();
     let concerned = |caller: &str| -> Vec<String> {
         let caller = format!("spiffe://iad.mesh/{caller}").parse().unwrap();
-        let route = route.for_parents(|parent| parent.concerns(&caller)).unwrap();
+        let route = route.for_parents(|parent| parent.applies_to(&caller)).unwrap();
         route.parent_refs.iter().map(|parent| parent.name.to_string()).collect()
     };
     for both in ["ns/web/sa/a", "ns/ops/sa/any"] {

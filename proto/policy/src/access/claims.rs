@@ -4,13 +4,13 @@ use causeway_model::ClaimName;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// The claims of an end user's token that was validated, by the [names](ClaimName) that rules give them, each with its values: one, or those
-/// of a list. [`claims_of`] a token has them.
+/// The claims of an end user's token that was validated, by the [names](ClaimName) that rules give
+/// them, each with its values: one, or those of a list. [`flatten_claims`] a token has them.
 pub type Claims = BTreeMap<String, Vec<String>>;
 
 /// The claims of `token`. Numbers and truth values are as JSON writes them, and `scope` is a list with blanks between (RFC 8693 section 4.2).
 /// Those inside of another are there under its name and their own; what no rule can name is left out.
-pub fn claims_of(token: &Map<String, Value>) -> Claims {
+pub fn flatten_claims(token: &Map<String, Value>) -> Claims {
     let mut claims = Claims::new();
     add(&mut claims, None, token);
     claims
@@ -55,7 +55,7 @@ mod tests {
     use serde_json::json;
 
     fn claims(token: &Value) -> Claims {
-        claims_of(token.as_object().unwrap())
+        flatten_claims(token.as_object().unwrap())
     }
 
     #[test]

@@ -1,39 +1,39 @@
 //! Whether a rule is about what a caller asks for.
 
-use super::truth::Truth;
+use super::tristate::Tristate;
 use super::{Caller, Claims, Operation};
 use causeway_model::{
-    AccessRule, CallerMatch, ClusterName, Conditions, HostPattern, MethodName, NamePattern, OperationMatch,
-    PolicyName, SpiffeRole, ValuePattern,
+    AccessConditions, AccessHostPattern, AccessRule, CallerMatch, ClusterName, MethodName, NamePattern,
+    OperationMatch, PolicyName, SpiffeRole, ValuePattern,
 };
 use http::{HeaderMap, Method};
 
 /// Who calls, and the cluster that is known to be its own.
-type Known<'a> = (&'a Caller, Option<&'a ClusterName>);
+type CallerWithCluster<'a> = (&'a Caller, Option<&'a ClusterName>);
 
 /// Whether `rule` of `policy` is about `operation` of that caller.
 pub(super) fn rule(
     (policy, rule): (&PolicyName, &AccessRule),
-    caller: Known<'_>,
+    caller: CallerWithCluster<'_>,
     operation: &Operation<'_>,
-) -> Truth {
-    let from = || any_of(rule.from.as_deref(), |entry| is_from(entry, caller));
-    let to = || any_of(rule.to.as_deref(), |entry| is_to(entry, operation));
-    let when = || rule.when.as_ref().map_or(Truth::Yes, |when| holds(when, policy, operation));
+) -> Tristate {
+    let from = || any_of(rule.from.as_deref(), |entry| match_caller(entry, caller));
+    let to = || any_of(rule.to.as_deref(), |entry| match_operation(entry, operation));
+    let when = || rule.when.as_ref().map_or(Tristate::Yes, |when| holds(when, policy, operation));
     all_of([&from, &to, &when])
 }
 
 /// Whether all hold; those after one that does not are not looked at.
-fn all_of<const N: usize>(parts: [&dyn Fn() -> Truth; N]) -> Truth {
-    Truth::all(parts.into_iter().map(|part| part()))
+fn all_of<const N: usize>(parts: [&dyn Fn() -> Tristate; N]) -> Tristate {
+    Tristate::all(parts.into_iter().map(|part| part()))
 }
 
 /// Whether one of the entries holds, or none is given.
-fn any_of<T>(entries: Option<&[T]>, holds: impl Fn(&T) -> Truth) -> Truth {
-    entries.map_or(Truth::Yes, |entries| Truth::any(entries.iter().map(holds)))
+fn any_of<T>(entries: Option<&[T]>, holds: impl Fn(&T) -> Tristate) -> Tristate {
+    entries.map_or(Tristate::Yes, |entries| Tristate::any(entries.iter().map(holds)))
 }
 
-fn is_from(entry: &CallerMatch, (caller, cluster): Known<'_>) -> Truth {
+fn match_caller(entry: &CallerMatch, (caller, cluster): CallerWithCluster<'_>) -> Tristate {
     let (namespace, account) = match &caller.role {
         SpiffeRole::Workload { namespace, account } => (Some(namespace.as_str()), Some(account.as_str())),
         SpiffeRole::Gateway(_) | SpiffeRole::Forwarder(_) | SpiffeRole::Other => (None, None),
@@ -48,34 +48,34 @@ fn is_from(entry: &CallerMatch, (caller, cluster): Known<'_>) -> Truth {
         && named(entry.namespace(), namespace)
         && named(entry.service_account(), account);
     let cluster = match (entry.cluster(), cluster) {
-        (None, _) => Truth::Yes,
-        (Some(_), None) => Truth::Maybe,
+        (None, _) => Tristate::Yes,
+        (Some(_), None) => Tristate::Maybe,
         (Some(pattern), Some(cluster)) => pattern.matches(cluster.as_str()).into(),
     };
     cluster.min(certain.into())
 }
 
-fn is_to(entry: &OperationMatch, operation: &Operation<'_>) -> Truth {
+fn match_operation(entry: &OperationMatch, operation: &Operation<'_>) -> Tristate {
     let port = || any_of(entry.ports(), |port| (port.0 == operation.port()).into());
     let Operation::Request { request, .. } = operation else {
-        let asks_more = entry.hosts().is_some()
+        let needs_request = entry.hosts().is_some()
             || entry.methods().is_some()
             || entry.paths().is_some()
             || entry.grpc().is_some();
-        return port().min(if asks_more { Truth::Maybe } else { Truth::Yes });
+        return port().min(if needs_request { Tristate::Maybe } else { Tristate::Yes });
     };
-    let host = || entry.hosts().map_or(Truth::Yes, |patterns| is_host(patterns, &request.hosts()));
-    let method = || any_of(entry.methods(), |name| is_method(name, request.method));
+    let host = || entry.hosts().map_or(Tristate::Yes, |patterns| match_hosts(patterns, &request.hosts()));
+    let method = || any_of(entry.methods(), |name| match_method(name, request.method));
     let place = |paths: &causeway_model::PathPattern| match request.path() {
-        Some(path) => Truth::of(paths.matches(path), || paths.resembles(path)),
-        None if request.hides_path() => Truth::Maybe,
-        None => Truth::No,
+        Some(path) => Tristate::of(paths.matches(path), || paths.matches_leniently(path)),
+        None if request.is_path_unknown() => Tristate::Maybe,
+        None => Tristate::No,
     };
     let path = || any_of(entry.paths(), place);
     let grpc = || {
         any_of(entry.grpc(), |called| match place(called.paths()) {
             // gRPC is POST alone, but some servers take its calls by other methods, too
-            Truth::Yes if request.method != Method::POST => Truth::Maybe,
+            Tristate::Yes if request.method != Method::POST => Tristate::Maybe,
             truth => truth,
         })
     };
@@ -83,39 +83,39 @@ fn is_to(entry: &OperationMatch, operation: &Operation<'_>) -> Truth {
 }
 
 /// Whether the hosts that a request names are meant: all of them, for an application may look at any.
-fn is_host(patterns: &[HostPattern], hosts: &[&str]) -> Truth {
-    let meant = |host: &&str| patterns.iter().any(|pattern| pattern.matches(host));
+fn match_hosts(patterns: &[AccessHostPattern], hosts: &[&str]) -> Tristate {
+    let is_match = |host: &&str| patterns.iter().any(|pattern| pattern.matches(host));
     let readable = !hosts.is_empty() && !hosts.contains(&"");
-    Truth::of(readable && hosts.iter().all(meant), || !readable || hosts.iter().any(meant))
+    Tristate::of(readable && hosts.iter().all(is_match), || !readable || hosts.iter().any(is_match))
 }
 
 /// Case matters in methods (RFC 9110 section 9.1), but not to every application.
-fn is_method(name: &MethodName, method: &Method) -> Truth {
+fn match_method(name: &MethodName, method: &Method) -> Tristate {
     let (name, method) = (name.as_str(), method.as_str());
-    Truth::of(name == method, || name.eq_ignore_ascii_case(method))
+    Tristate::of(name == method, || name.eq_ignore_ascii_case(method))
 }
 
-fn holds(conditions: &Conditions, policy: &PolicyName, operation: &Operation<'_>) -> Truth {
-    let Operation::Request { request, .. } = operation else { return Truth::Maybe };
-    let said = request.claims_for(policy);
-    let claims = conditions.claims().map(|(name, values)| has_claim(said, name.as_str(), values));
+fn holds(conditions: &AccessConditions, policy: &PolicyName, operation: &Operation<'_>) -> Tristate {
+    let Operation::Request { request, .. } = operation else { return Tristate::Maybe };
+    let token_claims = request.claims_for(policy);
+    let claims = conditions.claims().map(|(name, values)| match_claim(token_claims, name.as_str(), values));
     let headers =
-        conditions.headers().map(|(name, values)| has_header(request.headers, name.as_str(), values));
-    Truth::all(claims.chain(headers))
+        conditions.headers().map(|(name, values)| match_header(request.headers, name.as_str(), values));
+    Tristate::all(claims.chain(headers))
 }
 
-fn has_claim(claims: &Claims, name: &str, patterns: &[ValuePattern]) -> Truth {
+fn match_claim(claims: &Claims, name: &str, patterns: &[ValuePattern]) -> Tristate {
     let values = claims.get(name).map_or(&[][..], Vec::as_slice);
     values.iter().any(|value| patterns.iter().any(|pattern| pattern.matches(value))).into()
 }
 
 /// Whether the field has one of the values. Of several lines, or of a list in one, an application may look at any (RFC 9110 section
 /// 5.3): so all must be meant to be sure, and one is enough to suspect.
-fn has_header(headers: &HeaderMap, name: &str, patterns: &[ValuePattern]) -> Truth {
+fn match_header(headers: &HeaderMap, name: &str, patterns: &[ValuePattern]) -> Tristate {
     let meant = |value: &str| patterns.iter().any(|pattern| pattern.matches(value));
     let mut lines = headers.get_all(name).iter().peekable();
     if lines.peek().is_none() {
-        return Truth::No;
+        return Tristate::No;
     }
     let mut all = true;
     let mut one = false;
@@ -130,5 +130,5 @@ fn has_header(headers: &HeaderMap, name: &str, patterns: &[ValuePattern]) -> Tru
             Err(_) => (all, one) = (false, true),
         }
     }
-    Truth::of(all, || one)
+    Tristate::of(all, || one)
 }

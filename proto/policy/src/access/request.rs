@@ -1,7 +1,7 @@
 //! What a caller asks for.
 
 use super::Claims;
-use causeway_model::{BadPath, PolicyName, PortKey, RequestPath};
+use causeway_model::{PolicyName, PortKey, RequestPath, RequestPathError};
 use http::header::HOST;
 use http::uri::Authority;
 use http::{HeaderMap, Method, Uri};
@@ -27,7 +27,7 @@ pub enum Operation<'a> {
         /// The port of the service.
         port: PortKey,
         /// The request.
-        request: Request<'a>,
+        request: AccessRequest<'a>,
     },
 }
 
@@ -40,7 +40,7 @@ impl Operation<'_> {
     }
 
     /// The request, if it is one.
-    pub fn request(&self) -> Option<&Request<'_>> {
+    pub fn request(&self) -> Option<&AccessRequest<'_>> {
         match self {
             Self::Request { request, .. } => Some(request),
             Self::Opaque { .. } | Self::Opening { .. } => None,
@@ -50,10 +50,10 @@ impl Operation<'_> {
 
 /// What the target of a request names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
+enum TargetForm {
     Path(RequestPath),
     /// A path that applications read in different ways.
-    Unclear(BadPath),
+    Ambiguous(RequestPathError),
     /// `OPTIONS *`: the server itself (RFC 9112 section 3.2.4).
     Server,
     /// `CONNECT host:port`: a tunnel, in which nobody sees paths (RFC 9110 section 9.3.6).
@@ -62,67 +62,68 @@ enum Place {
 
 /// The head of an HTTP request, as rules see it.
 #[derive(Clone, Debug)]
-pub struct Request<'a> {
+pub struct AccessRequest<'a> {
     pub(super) method: &'a Method,
     target: &'a Uri,
     /// What it names, once a rule asks for it.
-    place: OnceLock<Place>,
+    target_form: OnceLock<TargetForm>,
     pub(super) headers: &'a HeaderMap,
     claims: &'a Claims,
     /// The policies that believe the claims; nothing if all do.
-    believers: Option<&'a [PolicyName]>,
+    trusting_policies: Option<&'a [PolicyName]>,
 }
 
-impl<'a> Request<'a> {
+impl<'a> AccessRequest<'a> {
     /// The request with this head. `claims` are those of a token that was validated; without one there are none.
     ///
     /// Where rules [look at paths](super::AccessRules::reads_paths), what is forwarded has to have [`Request::path`] as its path, or the
     /// application sees another one than the rules.
     pub fn new(method: &'a Method, target: &'a Uri, headers: &'a HeaderMap, claims: &'a Claims) -> Self {
-        Self { method, target, place: OnceLock::new(), headers, claims, believers: None }
+        Self { method, target, target_form: OnceLock::new(), headers, claims, trusting_policies: None }
     }
 
     /// Only these policies [believe](causeway_model::AccessPolicy::issuers) who issued the token: the rules of others see no claims, for
     /// what one issuer calls an admin need not be what another does.
     #[must_use]
-    pub fn believed_by(mut self, policies: &'a [PolicyName]) -> Self {
-        self.believers = Some(policies);
+    pub fn trusted_by(mut self, policies: &'a [PolicyName]) -> Self {
+        self.trusting_policies = Some(policies);
         self
     }
 
     /// The claims that rules of `policy` see.
     pub(super) fn claims_for(&self, policy: &PolicyName) -> &'a Claims {
-        let believes = self.believers.is_none_or(|believers| believers.contains(policy));
-        if believes { self.claims } else { &NO_CLAIMS }
+        let trusts =
+            self.trusting_policies.is_none_or(|trusting_policies| trusting_policies.contains(policy));
+        if trusts { self.claims } else { &NO_CLAIMS }
     }
 
-    fn place(&self) -> &Place {
-        self.place.get_or_init(|| match self.target.path() {
-            "*" if self.method == Method::OPTIONS => Place::Server,
-            "" if self.method == Method::CONNECT => Place::Tunnel,
-            path => RequestPath::parse(path).map_or_else(Place::Unclear, Place::Path),
+    fn target_form(&self) -> &TargetForm {
+        self.target_form.get_or_init(|| match self.target.path() {
+            "*" if self.method == Method::OPTIONS => TargetForm::Server,
+            "" if self.method == Method::CONNECT => TargetForm::Tunnel,
+            path => RequestPath::parse(path).map_or_else(TargetForm::Ambiguous, TargetForm::Path),
         })
     }
 
     /// The path in its normal form; nothing for `OPTIONS *`, for a tunnel, and if it has none.
     pub fn path(&self) -> Option<&RequestPath> {
-        match self.place() {
-            Place::Path(path) => Some(path),
-            Place::Unclear(_) | Place::Server | Place::Tunnel => None,
+        match self.target_form() {
+            TargetForm::Path(path) => Some(path),
+            TargetForm::Ambiguous(_) | TargetForm::Server | TargetForm::Tunnel => None,
         }
     }
 
     /// Why the path has no normal form. No rule that names paths allows the request then, and each that does denies it.
-    pub fn unclear(&self) -> Option<BadPath> {
-        match self.place() {
-            Place::Unclear(why) => Some(*why),
-            Place::Path(_) | Place::Server | Place::Tunnel => None,
+    pub fn path_error(&self) -> Option<RequestPathError> {
+        match self.target_form() {
+            TargetForm::Ambiguous(why) => Some(*why),
+            TargetForm::Path(_) | TargetForm::Server | TargetForm::Tunnel => None,
         }
     }
 
     /// Whether it could be for any path.
-    pub(super) fn hides_path(&self) -> bool {
-        matches!(self.place(), Place::Tunnel | Place::Unclear(_))
+    pub(super) fn is_path_unknown(&self) -> bool {
+        matches!(self.target_form(), TargetForm::Tunnel | TargetForm::Ambiguous(_))
     }
 
     /// Every host that it names, without ports; an application may look at any of them. One that cannot be read is empty.

@@ -6,7 +6,7 @@ use http::header::COOKIE;
 
 /// What a request has in common with others of its session: nothing, when it has no such header or cookie. `source` names the workload
 /// that it comes from.
-pub fn session(affinity: &SessionAffinity, headers: &HeaderMap, source: &[u8]) -> Option<u64> {
+pub fn session_hash(affinity: &SessionAffinity, headers: &HeaderMap, source: &[u8]) -> Option<u64> {
     match affinity {
         SessionAffinity::Header(name) => headers.get(name.as_str()).map(|value| hash(value.as_bytes())),
         SessionAffinity::Cookie(name) => cookie(headers, name.as_str()).map(hash),
@@ -22,10 +22,10 @@ fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
 
 /// The endpoint for a session, out of those with an id and a weight: each has a share by its weight, and when one comes or goes, only its
 /// own share moves (rendezvous hashing). Every sidecar finds the same one. The id is what stays the same when the order changes.
-pub fn rendezvous<T>(session: u64, endpoints: impl IntoIterator<Item = (T, u64, u16)>) -> Option<T> {
+pub fn rendezvous<T>(session_hash: u64, endpoints: impl IntoIterator<Item = (T, u64, u16)>) -> Option<T> {
     let scored = endpoints.into_iter().map(|(endpoint, id, weight)| {
         // the smallest of exponentially distributed numbers belongs to each with the probability of its weight
-        let draw = unit(mix(session ^ mix(id)));
+        let draw = unit_interval(mix(session_hash ^ mix(id)));
         (endpoint, -draw.ln() / f64::from(weight.max(1)), id)
     });
     let first = scored.min_by(|(_, one, a), (_, other, b)| one.total_cmp(other).then(a.cmp(b)));
@@ -48,7 +48,7 @@ fn mix(mut bits: u64) -> u64 {
 }
 
 /// A number between 0 and 1, without both.
-fn unit(bits: u64) -> f64 {
+fn unit_interval(bits: u64) -> f64 {
     // 53 bits are what a double holds
     ((bits >> 11) as f64 + 0.5) / (1_u64 << 53) as f64
 }
@@ -76,7 +76,7 @@ mod tests {
         for (affinity, expected) in rows {
             let read: SessionAffinity = serde_json::from_value(affinity.clone()).unwrap();
             let expected = expected.map(|text| hash(text.as_bytes()));
-            assert_eq!(session(&read, &headers, b"web"), expected, "{affinity}");
+            assert_eq!(session_hash(&read, &headers, b"web"), expected, "{affinity}");
         }
     }
 
@@ -93,9 +93,9 @@ mod tests {
     #[test]
     fn each_endpoint_has_the_share_of_its_weight() {
         let mut counts = [0_u32; 4];
-        for session in 0..40_000_u64 {
+        for session_hash in 0..40_000_u64 {
             let endpoints = [1, 1, 2, 4].into_iter().enumerate().map(|(at, weight)| (at, at as u64, weight));
-            counts[rendezvous(hash(&session.to_be_bytes()), endpoints).unwrap()] += 1;
+            counts[rendezvous(hash(&session_hash.to_be_bytes()), endpoints).unwrap()] += 1;
         }
         for (count, expected) in counts.into_iter().zip([5000, 5000, 10_000, 20_000]) {
             assert!(f64::from(count.abs_diff(expected)) < 0.05 * f64::from(expected), "{counts:?}");
@@ -110,12 +110,12 @@ mod tests {
         ) {
             let ids: Vec<u64> = ids.into_iter().collect();
             let gone = ids[gone.index(ids.len())];
-            let choose = |session, without: Option<u64>| {
+            let choose = |session_hash, without: Option<u64>| {
                 let left = ids.iter().copied().filter(|id| Some(*id) != without);
-                rendezvous(mix(session ^ salt), left.map(|id| (id, id, 1))).unwrap()
+                rendezvous(mix(session_hash ^ salt), left.map(|id| (id, id, 1))).unwrap()
             };
-            let moved = (0..2000).filter(|session| {
-                let (before, after) = (choose(*session, None), choose(*session, Some(gone)));
+            let moved = (0..2000).filter(|session_hash| {
+                let (before, after) = (choose(*session_hash, None), choose(*session_hash, Some(gone)));
                 assert!(before == after || before == gone, "{before} became {after} when {gone} left");
                 before != after
             });

@@ -12,15 +12,15 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, request};
 const ANY: &str = "*";
 
 /// The method that a browser asks for before a script uses it, if this is such a question.
-pub(super) fn asked(parts: &request::Parts) -> Option<Method> {
+pub(super) fn preflight_method(parts: &request::Parts) -> Option<Method> {
     let method = parts.headers.get(ACCESS_CONTROL_REQUEST_METHOD).filter(|_| parts.method == Method::OPTIONS);
     let method = method.filter(|_| parts.headers.contains_key(ORIGIN))?;
     Method::from_bytes(method.as_bytes()).ok()
 }
 
 /// What the answer to that question has.
-pub(super) fn permit(cors: &Cors, asked: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
-    let mut fields = origin(cors, asked);
+pub(super) fn preflight_headers(cors: &Cors, request_headers: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
+    let mut fields = origin(cors, request_headers);
     if fields.is_empty() {
         return fields;
     }
@@ -30,10 +30,10 @@ pub(super) fn permit(cors: &Cors, asked: &HeaderMap) -> Vec<(HeaderName, HeaderV
         (ACCESS_CONTROL_ALLOW_METHODS, methods, ACCESS_CONTROL_REQUEST_METHOD),
         (ACCESS_CONTROL_ALLOW_HEADERS, headers, ACCESS_CONTROL_REQUEST_HEADERS),
     ];
-    for (name, allowed, question) in lists {
+    for (name, allowed, request_header) in lists {
         // with credentials the star is a name like others
         let value = match allowed.contains(&ANY) {
-            true if cors.allow_credentials => asked.get(question).cloned(),
+            true if cors.allow_credentials => request_headers.get(request_header).cloned(),
             true => Some(HeaderValue::from_static(ANY)),
             false => list(&allowed),
         };
@@ -44,8 +44,8 @@ pub(super) fn permit(cors: &Cors, asked: &HeaderMap) -> Vec<(HeaderName, HeaderV
 }
 
 /// What the answer to a request has whose headers were `sent`.
-pub(super) fn share(cors: &Cors, sent: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
-    let mut fields = origin(cors, sent);
+pub(super) fn response_headers(cors: &Cors, request_headers: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
+    let mut fields = origin(cors, request_headers);
     if !fields.is_empty() {
         let exposed = cors.expose_headers.iter().map(|header| header.as_str());
         let exposed: Vec<&str> = exposed.filter(|name| !(cors.allow_credentials && *name == ANY)).collect();
@@ -55,10 +55,10 @@ pub(super) fn share(cors: &Cors, sent: &HeaderMap) -> Vec<(HeaderName, HeaderVal
 }
 
 /// Whom the answer may be shown to; nothing if not to the script that asks.
-fn origin(cors: &Cors, sent: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
-    let Some(origin) = sent.get(ORIGIN) else { return Vec::new() };
+fn origin(cors: &Cors, request_headers: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
+    let Some(origin) = request_headers.get(ORIGIN) else { return Vec::new() };
     let text = origin.to_str().unwrap_or_default();
-    if !cors.allow_origins.iter().any(|pattern| pattern.holds(text)) {
+    if !cors.allow_origins.iter().any(|pattern| pattern.matches(text)) {
         return Vec::new();
     }
     let all = cors.allow_origins.iter().any(|pattern| pattern.as_str() == ANY);
@@ -139,15 +139,18 @@ mod tests {
         ];
         for (cors, from, before, with) in rows {
             let cors: Cors = serde_json::from_value(cors.clone()).unwrap();
-            let mut question = HeaderMap::new();
-            question.insert(ORIGIN, from.parse().unwrap());
-            question.insert(ACCESS_CONTROL_REQUEST_METHOD, "PATCH".parse().unwrap());
-            question.insert(ACCESS_CONTROL_REQUEST_HEADERS, "x-a,x-c".parse().unwrap());
+            let mut request_header = HeaderMap::new();
+            request_header.insert(ORIGIN, from.parse().unwrap());
+            request_header.insert(ACCESS_CONTROL_REQUEST_METHOD, "PATCH".parse().unwrap());
+            request_header.insert(ACCESS_CONTROL_REQUEST_HEADERS, "x-a,x-c".parse().unwrap());
             assert_eq!(
-                (said(permit(&cors, &question)), said(share(&cors, &question))),
+                (
+                    said(preflight_headers(&cors, &request_header)),
+                    said(response_headers(&cors, &request_header))
+                ),
                 (own(before), own(with))
             );
-            assert!(share(&cors, &HeaderMap::new()).is_empty(), "no script asks");
+            assert!(response_headers(&cors, &HeaderMap::new()).is_empty(), "no script asks");
         }
     }
 

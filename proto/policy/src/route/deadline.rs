@@ -1,20 +1,23 @@
 //! How long a request may take: all of it, each try, and what the caller has left.
 //!
-//! Three headers say it. Between hops it is `grpc-timeout` for gRPC and [`TIME_LEFT`] for all requests: a time from now on, so that no two
-//! clocks have to agree. An application copies what it got to the requests that it makes for the one it answers, perhaps much later. So its
-//! sidecar tells it the moment, too ([`DEADLINE`]), which only that sidecar reads again, by the same clock.
+//! Three headers say it. Between hops it is `grpc-timeout` for gRPC and [`TIMEOUT_HEADER`] for all
+//! requests: a time from now on, so that no two clocks have to agree. An application copies what it
+//! got to the requests that it makes for the one it answers, perhaps much later. So its sidecar
+//! tells it the moment, too ([`DEADLINE_HEADER`]), which only that sidecar reads again, by the same
+//! clock.
 //!
-//! Envoy's `x-envoy-expected-rq-timeout-ms` is none of them: it may be the time of one try, which ends with the beginning of the answer.
+//! Envoy's `x-envoy-expected-rq-timeout-ms` is none of them: it may be the time of one try, which
+//! ends with the beginning of the answer.
 
 use super::request::is_grpc;
-use causeway_model::route::Timeouts;
+use causeway_model::route::RouteTimeouts;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::time::{Duration, Instant};
 
 /// How long the sender of a request waits for all of the answer, in milliseconds.
-pub const TIME_LEFT: HeaderName = HeaderName::from_static("causeway-timeout-ms");
+pub const TIMEOUT_HEADER: HeaderName = HeaderName::from_static("causeway-timeout-ms");
 /// When that is over, in milliseconds since 1970: what a sidecar tells its own application.
-pub const DEADLINE: HeaderName = HeaderName::from_static("causeway-deadline");
+pub const DEADLINE_HEADER: HeaderName = HeaderName::from_static("causeway-deadline");
 /// The header in which gRPC callers say how long they wait (gRPC over HTTP/2, `Timeout`).
 const GRPC_TIMEOUT: &str = "grpc-timeout";
 /// Its units in nanoseconds, the smallest first.
@@ -27,32 +30,33 @@ const UNITS: [(u8, u64); 6] = [
     (b'H', 3_600_000_000_000),
 ];
 /// The largest number that it may have: eight digits.
-const MOST: u64 = 99_999_999;
+const MAX_GRPC_TIMEOUT_VALUE: u64 = 99_999_999;
 
 /// When a request is over, and each try of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadline {
     at: Option<Instant>,
     /// How long a try has for the beginning of its answer.
-    each: Option<Duration>,
+    head_timeout: Option<Duration>,
     /// How long it has for all of it.
-    whole: Option<Duration>,
+    response_timeout: Option<Duration>,
     /// It is the caller's, who waits for a shorter time than the route gives.
-    callers: bool,
+    set_by_caller: bool,
 }
 
 impl Deadline {
     /// Of a request that came at `now`, whose caller waits for `caller` more.
-    pub fn new(timeouts: Option<Timeouts>, caller: Option<Duration>, now: Instant) -> Self {
+    pub fn new(timeouts: Option<RouteTimeouts>, caller: Option<Duration>, now: Instant) -> Self {
         let timeouts = timeouts.unwrap_or_default();
         let own = timeouts.request.map(|span| span.get());
         let all = [own, caller].into_iter().flatten().min();
         // a time so far away that it cannot be told is none
         let at = all.and_then(|all| now.checked_add(all));
-        let callers = caller.is_some() && all != own;
-        let whole = timeouts.backend_response.map(|span| span.get());
-        let each = [timeouts.backend_request.map(|span| span.get()), whole].into_iter().flatten().min();
-        Self { at, each, whole, callers }
+        let set_by_caller = caller.is_some() && all != own;
+        let response_timeout = timeouts.backend_response.map(|span| span.get());
+        let head_timeout =
+            [timeouts.backend_request.map(|span| span.get()), response_timeout].into_iter().flatten().min();
+        Self { at, head_timeout, response_timeout, set_by_caller }
     }
 
     /// When the request is over.
@@ -61,32 +65,35 @@ impl Deadline {
     }
 
     /// When the answer to a try must begin that begins at `now`.
-    pub fn of_try(&self, now: Instant) -> Option<Instant> {
-        let each = self.each.and_then(|each| now.checked_add(each));
-        [self.at, each].into_iter().flatten().min()
+    pub fn for_response_head(&self, now: Instant) -> Option<Instant> {
+        let head_timeout = self.head_timeout.and_then(|head_timeout| now.checked_add(head_timeout));
+        [self.at, head_timeout].into_iter().flatten().min()
     }
 
     /// When the answer to a try must be over that began at `then`.
-    pub fn of_answer(&self, then: Instant) -> Option<Instant> {
-        let whole = self.whole.and_then(|whole| then.checked_add(whole));
-        [self.at, whole].into_iter().flatten().min()
+    pub fn for_response_end(&self, then: Instant) -> Option<Instant> {
+        let response_timeout =
+            self.response_timeout.and_then(|response_timeout| then.checked_add(response_timeout));
+        [self.at, response_timeout].into_iter().flatten().min()
     }
 
     /// Whether a try that came to no end between `began` and `now` says something of who was asked. Nobody is to blame for a caller who waits
     /// for less than `fair`.
-    pub fn blames(&self, began: Instant, now: Instant, fair: Duration) -> bool {
+    pub fn is_backend_timeout(&self, began: Instant, now: Instant, min_wait: Duration) -> bool {
         let took = now.saturating_duration_since(began);
-        !self.callers || took >= fair || self.each.is_some_and(|each| took >= each)
+        !self.set_by_caller
+            || took >= min_wait
+            || self.head_timeout.is_some_and(|head_timeout| took >= head_timeout)
     }
 
     /// How long the request may still take at `now`: what the next hop is told. It is not told the time of a try, which ends with the
     /// beginning of the answer.
-    pub fn left(&self, now: Instant) -> Option<Duration> {
+    pub fn remaining(&self, now: Instant) -> Option<Duration> {
         self.at.map(|at| at.saturating_duration_since(now))
     }
 
     /// Whether there is time left after `pause`.
-    pub fn outlasts(&self, pause: Duration, now: Instant) -> bool {
+    pub fn has_time_after(&self, pause: Duration, now: Instant) -> bool {
         self.at.is_none_or(|at| at.saturating_duration_since(now) > pause)
     }
 }
@@ -94,30 +101,32 @@ impl Deadline {
 /// How long the sender of a request waits, by its `headers`: the shortest of the times that they say. `unix_now` is the time since 1970.
 /// What is no time is as good as none.
 pub fn time_left(headers: &HeaderMap, unix_now: Duration) -> Option<Duration> {
-    let millis = |value: &HeaderValue| value.to_str().ok().and_then(read_millis);
-    let told = headers.get_all(TIME_LEFT).iter().filter_map(millis).filter(|left| !left.is_zero());
-    let moments = headers.get_all(DEADLINE).iter().filter_map(millis).map(|at| at.saturating_sub(unix_now));
+    let millis = |value: &HeaderValue| value.to_str().ok().and_then(parse_millis);
+    let timeouts =
+        headers.get_all(TIMEOUT_HEADER).iter().filter_map(millis).filter(|remaining| !remaining.is_zero());
+    let deadlines =
+        headers.get_all(DEADLINE_HEADER).iter().filter_map(millis).map(|at| at.saturating_sub(unix_now));
     let grpc = grpc_timeout(headers).filter(|_| is_grpc(headers));
-    told.chain(moments).chain(grpc).min()
+    timeouts.chain(deadlines).chain(grpc).min()
 }
 
 /// A number of milliseconds in digits. More than fifteen of them mean nothing: that is 30,000 years.
-fn read_millis(text: &str) -> Option<Duration> {
+fn parse_millis(text: &str) -> Option<Duration> {
     let digits = (1..=15).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|_| digits).map(Duration::from_millis)
 }
 
 /// Tells the next hop that it has `left`: never more, but at least a millisecond.
-pub fn set_time_left(headers: &mut HeaderMap, left: Duration) {
-    headers.insert(TIME_LEFT, HeaderValue::from(millis(left).max(1)));
+pub fn set_time_left(headers: &mut HeaderMap, remaining: Duration) {
+    headers.insert(TIMEOUT_HEADER, HeaderValue::from(millis(remaining).max(1)));
     if is_grpc(headers) {
-        set_grpc_timeout(headers, left);
+        set_grpc_timeout(headers, remaining);
     }
 }
 
 /// Tells the application of this host when the time is over that its caller waits.
-pub fn set_deadline(headers: &mut HeaderMap, left: Duration, unix_now: Duration) {
-    headers.insert(DEADLINE, HeaderValue::from(millis(unix_now.saturating_add(left))));
+pub fn set_deadline(headers: &mut HeaderMap, remaining: Duration, unix_now: Duration) {
+    headers.insert(DEADLINE_HEADER, HeaderValue::from(millis(unix_now.saturating_add(remaining))));
 }
 
 fn millis(time: Duration) -> u64 {
@@ -136,10 +145,10 @@ fn grpc_timeout(headers: &HeaderMap) -> Option<Duration> {
 }
 
 /// Tells a gRPC server how long it has: never more than `left`, but at least a nanosecond.
-fn set_grpc_timeout(headers: &mut HeaderMap, left: Duration) {
-    let nanos = u64::try_from(left.as_nanos()).unwrap_or(u64::MAX).max(1);
-    let fits = UNITS.iter().find(|(_, unit)| nanos / unit <= MOST);
-    let (unit, number) = fits.map_or((b'H', MOST), |(name, unit)| (*name, nanos / unit));
+fn set_grpc_timeout(headers: &mut HeaderMap, remaining: Duration) {
+    let nanos = u64::try_from(remaining.as_nanos()).unwrap_or(u64::MAX).max(1);
+    let fits = UNITS.iter().find(|(_, unit)| nanos / unit <= MAX_GRPC_TIMEOUT_VALUE);
+    let (unit, number) = fits.map_or((b'H', MAX_GRPC_TIMEOUT_VALUE), |(name, unit)| (*name, nanos / unit));
     if let Ok(value) = HeaderValue::try_from(format!("{number}{}", char::from(unit))) {
         headers.insert(GRPC_TIMEOUT, value);
     }
@@ -148,7 +157,7 @@ fn set_grpc_timeout(headers: &mut HeaderMap, left: Duration) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use causeway_model::route::Span;
+    use causeway_model::route::RouteDuration;
     use proptest::prelude::*;
 
     const fn ms(ms: u64) -> Duration {
@@ -168,26 +177,35 @@ mod tests {
             (None, None, Some(90), Some(90), Some(90), Some(10)),
             (Some(100), None, Some(500), Some(100), Some(100), Some(20)),
         ];
-        for (request, each, caller, whole, first, later) in rows {
-            let (request, backend_request) = (request.map(Span::millis), each.map(Span::millis));
-            let timeouts = Timeouts { request, backend_request, backend_response: None };
+        for (request, head_timeout, caller, response_timeout, first, later) in rows {
+            let (request, backend_request) =
+                (request.map(RouteDuration::millis), head_timeout.map(RouteDuration::millis));
+            let timeouts = RouteTimeouts { request, backend_request, backend_response: None };
             let deadline = Deadline::new(Some(timeouts), caller.map(ms), now);
-            let of_try = |at| Some(deadline.of_try(at)?.saturating_duration_since(at));
+            let of_try = |at| Some(deadline.for_response_head(at)?.saturating_duration_since(at));
             let got = (deadline.at(), of_try(now), of_try(now + ms(80)));
             assert_eq!(
                 got,
-                (whole.map(|whole| now + ms(whole)), first.map(ms), later.map(ms)),
+                (
+                    response_timeout.map(|response_timeout| now + ms(response_timeout)),
+                    first.map(ms),
+                    later.map(ms)
+                ),
                 "{timeouts:?} {caller:?}"
             );
-            assert_eq!(deadline.left(now), whole.map(ms), "a server is not told the time of a try");
+            assert_eq!(
+                deadline.remaining(now),
+                response_timeout.map(ms),
+                "a server is not told the time of a try"
+            );
         }
         let deadline = Deadline::new(None, Some(ms(50)), now);
         assert!(
-            deadline.outlasts(ms(49), now)
-                && !deadline.outlasts(ms(50), now)
-                && !deadline.outlasts(ms(0), now + ms(60))
+            deadline.has_time_after(ms(49), now)
+                && !deadline.has_time_after(ms(50), now)
+                && !deadline.has_time_after(ms(0), now + ms(60))
         );
-        assert!(Deadline::new(None, Some(Duration::MAX), now).outlasts(ms(1), now));
+        assert!(Deadline::new(None, Some(Duration::MAX), now).has_time_after(ms(1), now));
     }
 
     #[test]
@@ -202,12 +220,12 @@ mod tests {
             (None, Some(20), None, (Some(20), None)),
         ] {
             let [request, backend_request, backend_response] =
-                [request, begins, ends].map(|ms| ms.map(Span::millis));
+                [request, begins, ends].map(|ms| ms.map(RouteDuration::millis));
             let deadline =
-                Deadline::new(Some(Timeouts { request, backend_request, backend_response }), None, now);
+                Deadline::new(Some(RouteTimeouts { request, backend_request, backend_response }), None, now);
             let after = |at: Option<Instant>| at.map(|at| at - now);
             assert_eq!(
-                (after(deadline.of_try(now)), after(deadline.of_answer(now))),
+                (after(deadline.for_response_head(now)), after(deadline.for_response_end(now))),
                 (expected.0.map(ms), expected.1.map(ms))
             );
         }
@@ -225,11 +243,12 @@ mod tests {
             (None, None, Some(50), 500),
             (None, Some(30), Some(50), 30),
         ];
-        for (request, each, caller, least) in rows {
-            let (request, backend_request) = (request.map(Span::millis), each.map(Span::millis));
-            let timeouts = Timeouts { request, backend_request, backend_response: None };
+        for (request, head_timeout, caller, least) in rows {
+            let (request, backend_request) =
+                (request.map(RouteDuration::millis), head_timeout.map(RouteDuration::millis));
+            let timeouts = RouteTimeouts { request, backend_request, backend_response: None };
             let deadline = Deadline::new(Some(timeouts), caller.map(ms), now);
-            let blames = |took| deadline.blames(now, now + ms(took), ms(500));
+            let blames = |took| deadline.is_backend_timeout(now, now + ms(took), ms(500));
             assert!(blames(least) && (least == 0 || !blames(least - 1)), "{timeouts:?} {caller:?}");
         }
     }
@@ -273,23 +292,23 @@ mod tests {
         let now = Duration::from_secs(1_700_000_000);
         let rows: [(&[(&HeaderName, &str)], _); 16] = [
             (&[], None),
-            (&[(&TIME_LEFT, "250")], Some(250)),
-            (&[(&TIME_LEFT, "250"), (&TIME_LEFT, "200")], Some(200)),
-            (&[(&DEADLINE, "1700000000400")], Some(400)),
-            (&[(&TIME_LEFT, "250"), (&DEADLINE, "1700000000100")], Some(100)),
+            (&[(&TIMEOUT_HEADER, "250")], Some(250)),
+            (&[(&TIMEOUT_HEADER, "250"), (&TIMEOUT_HEADER, "200")], Some(200)),
+            (&[(&DEADLINE_HEADER, "1700000000400")], Some(400)),
+            (&[(&TIMEOUT_HEADER, "250"), (&DEADLINE_HEADER, "1700000000100")], Some(100)),
             // it is over
-            (&[(&TIME_LEFT, "250"), (&DEADLINE, "1699999999999")], Some(0)),
-            (&[(&DEADLINE, "5000")], Some(0)),
+            (&[(&TIMEOUT_HEADER, "250"), (&DEADLINE_HEADER, "1699999999999")], Some(0)),
+            (&[(&DEADLINE_HEADER, "5000")], Some(0)),
             (&[(grpc, "50m")], None),
-            (&[(grpc, "50m"), (kind, "application/grpc"), (&TIME_LEFT, "80")], Some(50)),
+            (&[(grpc, "50m"), (kind, "application/grpc"), (&TIMEOUT_HEADER, "80")], Some(50)),
             // what says nothing
-            (&[(&TIME_LEFT, "0")], None),
-            (&[(&TIME_LEFT, "")], None),
-            (&[(&TIME_LEFT, "+5")], None),
-            (&[(&TIME_LEFT, "-5")], None),
-            (&[(&TIME_LEFT, "1.5s")], None),
-            (&[(&TIME_LEFT, "99999999999999999999999")], None),
-            (&[(&DEADLINE, "soon"), (&TIME_LEFT, "5, 6")], None),
+            (&[(&TIMEOUT_HEADER, "0")], None),
+            (&[(&TIMEOUT_HEADER, "")], None),
+            (&[(&TIMEOUT_HEADER, "+5")], None),
+            (&[(&TIMEOUT_HEADER, "-5")], None),
+            (&[(&TIMEOUT_HEADER, "1.5s")], None),
+            (&[(&TIMEOUT_HEADER, "99999999999999999999999")], None),
+            (&[(&DEADLINE_HEADER, "soon"), (&TIMEOUT_HEADER, "5, 6")], None),
         ];
         for (list, expected) in rows {
             assert_eq!(time_left(&headers(list), now), expected.map(ms), "{list:?}");
@@ -299,16 +318,16 @@ mod tests {
     #[test]
     fn what_is_told_is_read_again_by_the_next_hop() {
         let now = Duration::from_millis(1_700_000_000_123);
-        let mut told = headers(&[(&TIME_LEFT, "nonsense")]);
-        set_time_left(&mut told, Duration::from_micros(2_900));
-        assert_eq!((time_left(&told, now), told.len()), (Some(ms(2)), 1));
-        set_time_left(&mut told, Duration::ZERO);
-        assert_eq!(time_left(&told, now), Some(ms(1)));
-        set_deadline(&mut told, ms(500), now);
-        assert_eq!(told[DEADLINE], "1700000000623");
+        let mut timeouts = headers(&[(&TIMEOUT_HEADER, "nonsense")]);
+        set_time_left(&mut timeouts, Duration::from_micros(2_900));
+        assert_eq!((time_left(&timeouts, now), timeouts.len()), (Some(ms(2)), 1));
+        set_time_left(&mut timeouts, Duration::ZERO);
+        assert_eq!(time_left(&timeouts, now), Some(ms(1)));
+        set_deadline(&mut timeouts, ms(500), now);
+        assert_eq!(timeouts[DEADLINE_HEADER], "1700000000623");
         // the application copies both, later
-        set_time_left(&mut told, ms(500));
-        assert_eq!(time_left(&told, now + ms(300)), Some(ms(200)));
+        set_time_left(&mut timeouts, ms(500));
+        assert_eq!(time_left(&timeouts, now + ms(300)), Some(ms(200)));
         let mut call = headers(&[(&http::header::CONTENT_TYPE, "application/grpc")]);
         set_time_left(&mut call, ms(7));
         assert_eq!(grpc_timeout(&call), Some(ms(7)));
@@ -318,18 +337,18 @@ mod tests {
         #[test]
         fn no_header_is_too_strange(text in "[0-9]{0,24}|\\PC{0,12}", seconds in 0..u64::MAX) {
             let Ok(value) = HeaderValue::try_from(text) else { return Ok(()) };
-            let headers = HeaderMap::from_iter([(TIME_LEFT, value.clone()), (DEADLINE, value)]);
-            let left = time_left(&headers, Duration::from_secs(seconds));
-            let _ = Deadline::new(None, left, Instant::now());
-            set_deadline(&mut HeaderMap::new(), left.unwrap_or_default(), Duration::from_secs(seconds));
+            let headers = HeaderMap::from_iter([(TIMEOUT_HEADER, value.clone()), (DEADLINE_HEADER, value)]);
+            let remaining = time_left(&headers, Duration::from_secs(seconds));
+            let _ = Deadline::new(None, remaining, Instant::now());
+            set_deadline(&mut HeaderMap::new(), remaining.unwrap_or_default(), Duration::from_secs(seconds));
         }
 
         #[test]
         fn the_next_hop_is_never_told_more_than_is_left(nanos in 1..u64::MAX) {
             let mut headers = HeaderMap::new();
             set_grpc_timeout(&mut headers, Duration::from_nanos(nanos));
-            let told = grpc_timeout(&headers).unwrap().as_nanos();
-            prop_assert!(told <= u128::from(nanos) && told >= u128::from(nanos) * 98 / 100, "{told} of {nanos}");
+            let timeouts = grpc_timeout(&headers).unwrap().as_nanos();
+            prop_assert!(timeouts <= u128::from(nanos) && timeouts >= u128::from(nanos) * 98 / 100, "{timeouts} of {nanos}");
         }
     }
 }

@@ -1,23 +1,23 @@
 //! Whether a request matches, and which of two matches counts more.
 
-use super::pattern::{Compiler, ValueTest};
-use super::request::{Request, has_header, is_grpc};
+use super::compiler::{RouteCompiler, ValueMatcher};
+use super::request::{MatchInput, has_header, is_grpc};
 use causeway_model::route::{GrpcMethodMatch, MethodMatch, PathMatch, Pattern, RouteMatch};
 use http::{HeaderName, Method};
 use regex::bytes::Regex;
 
 /// The conditions of a match, compiled.
 #[derive(Clone, Debug)]
-pub(super) struct Matcher {
-    path: Path,
+pub(super) struct RequestMatcher {
+    path: PathMatcher,
     method: Option<Method>,
     grpc: bool,
-    headers: Vec<(HeaderName, ValueTest)>,
-    query: Vec<(String, ValueTest)>,
+    headers: Vec<(HeaderName, ValueMatcher)>,
+    query: Vec<(String, ValueMatcher)>,
 }
 
 #[derive(Clone, Debug)]
-enum Path {
+enum PathMatcher {
     Exact(String),
     /// Without a slash at its end.
     Prefix(String),
@@ -28,7 +28,7 @@ enum Path {
 
 /// How much a match counts beside another one that holds, too, by the rules of the Gateway API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Rank {
+pub(super) struct MatchRank {
     path: PathRank,
     method: bool,
     headers: usize,
@@ -46,47 +46,47 @@ enum PathRank {
     Exact,
 }
 
-impl Matcher {
+impl RequestMatcher {
     /// Compiles `one`, which stands at `place`.
-    pub(super) fn new(one: &RouteMatch, place: &str, compiler: &mut Compiler) -> Option<Self> {
-        let grpc = match &one.method {
+    pub(super) fn new(spec: &RouteMatch, location: &str, compiler: &mut RouteCompiler) -> Option<Self> {
+        let grpc = match &spec.method {
             Some(MethodMatch::Grpc(method)) => Some(method),
             _ => None,
         };
         let path = match grpc {
-            Some(method) => grpc_path(method, compiler.at(format!("{place}.method"))),
-            None => http_path(one.path.as_ref(), compiler.at(format!("{place}.path"))),
+            Some(method) => grpc_path(method, compiler.at(format!("{location}.method"))),
+            None => http_path(spec.path.as_ref(), compiler.at(format!("{location}.path"))),
         };
-        let method = match &one.method {
+        let method = match &spec.method {
             Some(MethodMatch::Http(method)) => compiler
-                .at(format!("{place}.method"))
-                .keep(Method::from_bytes(method.as_str().as_bytes()))
+                .at(format!("{location}.method"))
+                .record(Method::from_bytes(method.as_str().as_bytes()))
                 .map(Some),
             _ => Some(None),
         };
         let mut headers = Vec::new();
-        for (at, header) in one.headers.iter().enumerate() {
-            let compiler = compiler.at(format!("{place}.headers[{at}]"));
-            let name = compiler.keep(HeaderName::from_bytes(header.name.as_str().as_bytes()));
-            headers.extend(name.zip(compiler.test(&header.test)));
+        for (at, header) in spec.headers.iter().enumerate() {
+            let compiler = compiler.at(format!("{location}.headers[{at}]"));
+            let name = compiler.record(HeaderName::from_bytes(header.name.as_str().as_bytes()));
+            headers.extend(name.zip(compiler.value_matcher(&header.test)));
         }
         let mut query = Vec::new();
-        for (at, parameter) in one.query_params.iter().enumerate() {
-            let test = compiler.at(format!("{place}.queryParams[{at}]")).test(&parameter.test);
+        for (at, parameter) in spec.query_params.iter().enumerate() {
+            let test = compiler.at(format!("{location}.queryParams[{at}]")).value_matcher(&parameter.test);
             query.extend(test.map(|test| (parameter.name.as_str().to_owned(), test)));
         }
         Some(Self { path: path?, method: method?, grpc: grpc.is_some(), headers, query })
     }
 
-    pub(super) fn rank(&self) -> Rank {
+    pub(super) fn rank(&self) -> MatchRank {
         let path = match &self.path {
-            Path::Exact(_) => PathRank::Exact,
-            Path::Pattern(_) => PathRank::Pattern,
-            Path::Prefix(prefix) if prefix.is_empty() => PathRank::Everything,
-            Path::Prefix(prefix) => PathRank::Prefix(prefix.len()),
-            Path::Method(_) => PathRank::Method,
+            PathMatcher::Exact(_) => PathRank::Exact,
+            PathMatcher::Pattern(_) => PathRank::Pattern,
+            PathMatcher::Prefix(prefix_len) if prefix_len.is_empty() => PathRank::Everything,
+            PathMatcher::Prefix(prefix_len) => PathRank::Prefix(prefix_len.len()),
+            PathMatcher::Method(_) => PathRank::Method,
         };
-        Rank {
+        MatchRank {
             path,
             method: self.method.is_some() || self.grpc,
             headers: self.headers.len(),
@@ -95,27 +95,27 @@ impl Matcher {
     }
 
     /// Whether it is for requests whatever their path is.
-    pub(super) fn takes_all_paths(&self) -> bool {
-        matches!(&self.path, Path::Prefix(prefix) if prefix.is_empty())
+    pub(super) fn matches_all_paths(&self) -> bool {
+        matches!(&self.path, PathMatcher::Prefix(prefix_len) if prefix_len.is_empty())
     }
 
-    pub(super) fn holds(&self, request: &Request<'_>) -> bool {
+    pub(super) fn matches(&self, request: &MatchInput<'_>) -> bool {
         let parts = request.parts;
         self.method.as_ref().is_none_or(|method| *method == parts.method)
-            && self.path.holds(parts.uri.path())
+            && self.path.matches(parts.uri.path())
             && (!self.grpc || is_grpc(&parts.headers))
             && self.headers.iter().all(|(name, test)| has_header(&parts.headers, name, test))
             && self.query.iter().all(|(name, test)| request.has_query(name, test))
     }
 
     /// How much of the path is the prefix that matched.
-    pub(super) fn prefix(&self) -> usize {
-        if let Path::Prefix(prefix) = &self.path { prefix.len() } else { 0 }
+    pub(super) fn prefix_len(&self) -> usize {
+        if let PathMatcher::Prefix(prefix_len) = &self.path { prefix_len.len() } else { 0 }
     }
 }
 
-impl Path {
-    fn holds(&self, path: &str) -> bool {
+impl PathMatcher {
+    fn matches(&self, path: &str) -> bool {
         match self {
             Self::Exact(exact) => path == exact,
             Self::Prefix(prefix) => path
@@ -130,29 +130,29 @@ impl Path {
     }
 }
 
-fn http_path(path: Option<&PathMatch>, compiler: &mut Compiler) -> Option<Path> {
+fn http_path(path: Option<&PathMatch>, compiler: &mut RouteCompiler) -> Option<PathMatcher> {
     Some(match path {
-        None => Path::Prefix(String::new()),
-        Some(PathMatch::Exact(path)) => Path::Exact(path.as_str().to_owned()),
-        Some(PathMatch::Prefix(path)) => Path::Prefix(path.as_str().trim_end_matches('/').to_owned()),
-        Some(PathMatch::Pattern(pattern)) => Path::Pattern(compiler.whole(pattern.as_str())?),
+        None => PathMatcher::Prefix(String::new()),
+        Some(PathMatch::Exact(path)) => PathMatcher::Exact(path.as_str().to_owned()),
+        Some(PathMatch::Prefix(path)) => PathMatcher::Prefix(path.as_str().trim_end_matches('/').to_owned()),
+        Some(PathMatch::Pattern(pattern)) => PathMatcher::Pattern(compiler.anchored_regex(pattern.as_str())?),
     })
 }
 
 /// The path of a gRPC call is `/SERVICE/METHOD`.
-fn grpc_path(method: &GrpcMethodMatch, compiler: &mut Compiler) -> Option<Path> {
+fn grpc_path(method: &GrpcMethodMatch, compiler: &mut RouteCompiler) -> Option<PathMatcher> {
     Some(match method {
-        GrpcMethodMatch::Service(service) => Path::Prefix(format!("/{service}")),
-        GrpcMethodMatch::Method(method) => Path::Method(method.as_str().to_owned()),
-        GrpcMethodMatch::Exact(service, method) => Path::Exact(format!("/{service}/{method}")),
+        GrpcMethodMatch::Service(service) => PathMatcher::Prefix(format!("/{service}")),
+        GrpcMethodMatch::Method(method) => PathMatcher::Method(method.as_str().to_owned()),
+        GrpcMethodMatch::Exact(service, method) => PathMatcher::Exact(format!("/{service}/{method}")),
         GrpcMethodMatch::Patterns(service, method) => {
-            let part = |pattern: &Option<Pattern>, compiler: &mut Compiler| {
+            let part = |pattern: &Option<Pattern>, compiler: &mut RouteCompiler| {
                 let pattern = pattern.as_ref().map_or("[^/]+", Pattern::as_str);
                 // each alone, so that one cannot reach into the other
-                compiler.whole(pattern).map(|_| pattern.to_owned())
+                compiler.anchored_regex(pattern).map(|_| pattern.to_owned())
             };
             let (service, method) = (part(service, compiler), part(method, compiler));
-            Path::Pattern(compiler.whole(&format!("/(?:{})/(?:{})", service?, method?))?)
+            PathMatcher::Pattern(compiler.anchored_regex(&format!("/(?:{})/(?:{})", service?, method?))?)
         }
     })
 }

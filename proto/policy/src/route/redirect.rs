@@ -1,14 +1,14 @@
 //! Answers that send a client elsewhere.
 
-use super::edit::{Unwritable, changed, with_query};
 use super::request::host;
-use causeway_model::route::{self, Scheme};
+use super::rewrite::{RewriteError, rewrite_path, with_query};
+use causeway_model::route::{self, RedirectScheme};
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 
 /// An answer that sends the client elsewhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Redirect {
+pub struct RedirectResponse {
     /// Its status.
     pub status: StatusCode,
     /// Its `location`.
@@ -16,10 +16,14 @@ pub struct Redirect {
 }
 
 /// The answer to a request, of whose path `prefix` bytes matched. What the route does not say stays as the client asked for it.
-pub(super) fn redirect(to: &route::Redirect, parts: &Parts, prefix: usize) -> Result<Redirect, Unwritable> {
+pub(super) fn redirect(
+    to: &route::RequestRedirect,
+    parts: &Parts,
+    prefix: usize,
+) -> Result<RedirectResponse, RewriteError> {
     let scheme = match to.scheme {
-        Some(Scheme::Http) => "http",
-        Some(Scheme::Https) => "https",
+        Some(RedirectScheme::Http) => "http",
+        Some(RedirectScheme::Https) => "https",
         None => parts.uri.scheme_str().unwrap_or("http"),
     };
     let (named, named_port) = host(parts);
@@ -30,16 +34,16 @@ pub(super) fn redirect(to: &route::Redirect, parts: &Parts, prefix: usize) -> Re
         (None, Some(_)) => None,
         (None, None) => named_port.map(str::to_owned),
     };
-    let usual = if scheme == "https" { "443" } else { "80" };
-    let port = port.filter(|port| port != usual).map(|port| format!(":{port}")).unwrap_or_default();
+    let default_port = if scheme == "https" { "443" } else { "80" };
+    let port = port.filter(|port| port != default_port).map(|port| format!(":{port}")).unwrap_or_default();
     let path = to
         .path
         .as_ref()
-        .map_or_else(|| parts.uri.path().to_owned(), |change| changed(change, parts.uri.path(), prefix));
+        .map_or_else(|| parts.uri.path().to_owned(), |change| rewrite_path(change, parts.uri.path(), prefix));
     let location = format!("{scheme}://{host}{port}{}", with_query(path, &parts.uri));
     let status = StatusCode::from_u16(to.status_code.into());
     match (status, HeaderValue::from_str(&location)) {
-        (Ok(status), Ok(location)) if !host.is_empty() => Ok(Redirect { status, location }),
-        _ => Err(Unwritable { uri: location }),
+        (Ok(status), Ok(location)) if !host.is_empty() => Ok(RedirectResponse { status, location }),
+        _ => Err(RewriteError { uri: location }),
     }
 }

@@ -1,6 +1,6 @@
 //! What a request says of itself, as rules ask for it.
 
-use super::pattern::ValueTest;
+use super::compiler::ValueMatcher;
 use http::header::{CONTENT_TYPE, HOST};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName};
@@ -9,19 +9,19 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 /// A request while its rule is looked for.
-pub(super) struct Request<'a> {
+pub(super) struct MatchInput<'a> {
     pub(super) parts: &'a Parts,
     /// The first of each parameter, decoded. It is only read when a rule asks for one.
     query: OnceCell<BTreeMap<Cow<'a, str>, Cow<'a, str>>>,
 }
 
-impl<'a> Request<'a> {
+impl<'a> MatchInput<'a> {
     pub(super) fn new(parts: &'a Parts) -> Self {
         Self { parts, query: OnceCell::new() }
     }
 
     /// Whether it has a parameter `name` for which `test` holds.
-    pub(super) fn has_query(&self, name: &str, test: &ValueTest) -> bool {
+    pub(super) fn has_query(&self, name: &str, test: &ValueMatcher) -> bool {
         let query = self.query.get_or_init(|| {
             let mut query = BTreeMap::new();
             for (name, value) in form_urlencoded::parse(self.parts.uri.query().unwrap_or_default().as_bytes())
@@ -30,20 +30,20 @@ impl<'a> Request<'a> {
             }
             query
         });
-        query.get(name).is_some_and(|value| test.holds(value.as_bytes()))
+        query.get(name).is_some_and(|value| test.matches(value.as_bytes()))
     }
 }
 
 /// Whether there is a header `name` for which `test` holds. Repeated ones are one value with commas between.
-pub(super) fn has_header(headers: &HeaderMap, name: &HeaderName, test: &ValueTest) -> bool {
+pub(super) fn has_header(headers: &HeaderMap, name: &HeaderName, test: &ValueMatcher) -> bool {
     let mut values = headers.get_all(name).iter();
     match (values.next(), values.next()) {
         (None, _) => false,
-        (Some(value), None) => test.holds(value.as_bytes()),
-        (Some(_), Some(_)) if matches!(test, ValueTest::Present) => true,
+        (Some(value), None) => test.matches(value.as_bytes()),
+        (Some(_), Some(_)) if matches!(test, ValueMatcher::Present) => true,
         (Some(_), Some(_)) => {
             let all: Vec<&[u8]> = headers.get_all(name).iter().map(|value| value.as_bytes()).collect();
-            test.holds(&all.join(&b", "[..]))
+            test.matches(&all.join(&b", "[..]))
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The requests of `requests.txt`.
 
 use super::{Ask, one};
-use causeway_policy::{Claims, Request};
+use causeway_policy::{AccessRequest, Claims};
 use http::{HeaderMap, Method, Uri};
 use serde_json::json;
 
@@ -12,8 +12,8 @@ fn forwarded(method: &str, target: &str) -> String {
     // what the library does not take for a target never comes so far
     let Ok(uri) = target.parse::<Uri>() else { return "bad-path".to_owned() };
     let (method, headers, claims) = (method.parse::<Method>().unwrap(), HeaderMap::new(), Claims::new());
-    let request = Request::new(&method, &uri, &headers, &claims);
-    match (request.path(), request.unclear()) {
+    let request = AccessRequest::new(&method, &uri, &headers, &claims);
+    match (request.path(), request.path_error()) {
         (Some(path), _) => path.to_string(),
         (None, Some(why)) => why.reason().to_owned(),
         (None, None) => "-".to_owned(),

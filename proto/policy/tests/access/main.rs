@@ -13,7 +13,7 @@ mod reference;
 mod semantics;
 
 use causeway_model::{AccessPolicy, PolicyName, PortKey, SpiffeId};
-use causeway_policy::{AccessRules, Caller, Claims, Operation, Request, Verdict};
+use causeway_policy::{AccessDecision, AccessRequest, AccessRules, Caller, Claims, Operation};
 use http::{HeaderMap, Method, Uri};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -62,8 +62,8 @@ impl Ask {
         self
     }
 
-    fn decide(&self, rules: &AccessRules) -> Verdict {
-        let request = Request::new(&self.method, &self.uri, &self.headers, &self.claims);
+    fn decide(&self, rules: &AccessRules) -> AccessDecision {
+        let request = AccessRequest::new(&self.method, &self.uri, &self.headers, &self.claims);
         rules.decide(&self.caller, &Operation::Request { port: self.port, request })
     }
 }
@@ -91,7 +91,7 @@ fn rules_of(service: &str, policies: &[Value]) -> AccessRules {
     let clusters =
         ["iad", "phx", "lhr"].map(|name| (format!("{name}.mesh").parse().unwrap(), name.parse().unwrap()));
     let policies = named.iter().map(|(name, policy)| (name, policy));
-    AccessRules::of_service(&service.parse().unwrap(), policies, Arc::new(clusters.into()))
+    AccessRules::for_service(&service.parse().unwrap(), policies, Arc::new(clusters.into()))
 }
 
 /// One enforced policy with these rules.

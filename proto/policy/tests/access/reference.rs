@@ -6,7 +6,7 @@ mod generate;
 mod naive;
 
 use super::rules_of;
-use causeway_policy::Ruling;
+use causeway_policy::AccessOutcome;
 use generate::{Random, SERVICES, fields};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -22,17 +22,17 @@ const SHARES: [(&str, usize); 5] =
 /// How often something occurred.
 type Counts = BTreeMap<String, usize>;
 
-fn name(ruling: &Ruling) -> &'static str {
+fn name(ruling: &AccessOutcome) -> &'static str {
     match ruling {
-        Ruling::Open => "open",
-        Ruling::Allowed(_) => "allowed",
-        Ruling::Denied(_) => "denied",
-        Ruling::NotAllowed(_) => "not allowed",
+        AccessOutcome::Open => "open",
+        AccessOutcome::Allowed(_) => "allowed",
+        AccessOutcome::Denied(_) => "denied",
+        AccessOutcome::NotAllowed(_) => "not allowed",
     }
 }
 
 /// Counts the fields of the rule that decided.
-fn count_fields(decided: &mut Counts, ruling: &Ruling, policies: &[Value]) {
+fn count_fields(decided: &mut Counts, ruling: &AccessOutcome, policies: &[Value]) {
     let Some(at) = ruling.rule() else { return };
     let number = at.policy.to_string().trim_matches(|c: char| !c.is_ascii_digit()).parse::<usize>().unwrap();
     let text = policies[number]["rules"][at.index].to_string();
@@ -56,18 +56,18 @@ fn generated_policies_decide_as_the_reference() {
             let (_, rules) = rules.iter().find(|(service, _)| *service == plain.service).unwrap();
             let (found, expected) = (plain.decide(rules), naive::decide(&policies, &plain));
             assert_eq!(found, expected, "{plain:?}\n{}", json!(policies));
-            let lets = |ruling: &Ruling| matches!(name(ruling), "open" | "allowed");
+            let lets = |ruling: &AccessOutcome| matches!(name(ruling), "open" | "allowed");
             let refuses =
-                lets(&expected.ruling) && expected.rehearsed.as_ref().is_some_and(|ruling| !lets(ruling));
+                lets(&expected.outcome) && expected.dry_run.as_ref().is_some_and(|ruling| !lets(ruling));
             assert_eq!(
-                (found.is_allowed(), found.would_refuse().is_some()),
-                (lets(&expected.ruling), refuses)
+                (found.is_allowed(), found.dry_run_denial().is_some()),
+                (lets(&expected.outcome), refuses)
             );
-            *outcomes.entry(name(&expected.ruling).to_owned()).or_default() += 1;
+            *outcomes.entry(name(&expected.outcome).to_owned()).or_default() += 1;
             if refuses {
                 *outcomes.entry("a dry run would refuse".to_owned()).or_default() += 1;
             }
-            count_fields(&mut decided, &expected.ruling, &policies);
+            count_fields(&mut decided, &expected.outcome, &policies);
         }
     }
     println!("of {REQUESTS} requests: {outcomes:?}\n{decided:?}");

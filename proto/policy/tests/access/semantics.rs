@@ -2,7 +2,7 @@
 
 use super::{Ask, one, rules};
 use causeway_model::{PolicyName, PortKey};
-use causeway_policy::{Operation, Request, Ruling};
+use causeway_policy::{AccessOutcome, AccessRequest, Operation};
 use serde_json::{Value, json};
 
 fn policy(mode: &str, list: &Value) -> Value {
@@ -11,7 +11,7 @@ fn policy(mode: &str, list: &Value) -> Value {
 
 fn said(policies: &[Value]) -> (String, Option<String>) {
     let verdict = Ask::new().decide(&rules(policies));
-    (verdict.ruling.to_string(), verdict.rehearsed.map(|ruling| ruling.to_string()))
+    (verdict.outcome.to_string(), verdict.dry_run.map(|ruling| ruling.to_string()))
 }
 
 #[test]
@@ -53,10 +53,10 @@ fn the_verdict_names_the_rule_that_decided() {
 #[test]
 fn a_dry_run_tells_only_of_what_it_would_refuse() {
     let ask = Ask::new();
-    let would = |policies: &[Value]| ask.decide(&rules(policies)).would_refuse().cloned();
+    let would = |policies: &[Value]| ask.decide(&rules(policies)).dry_run_denial().cloned();
     assert_eq!(
         would(&[policy("dry-run", &json!([]))]),
-        Some(Ruling::NotAllowed(vec!["p0.shop".parse().unwrap()]))
+        Some(AccessOutcome::NotAllowed(vec!["p0.shop".parse().unwrap()]))
     );
     assert_eq!(would(&[policy("dry-run", &json!([{ "action": "allow" }]))]), None);
     assert_eq!(would(&[policy("enforce", &json!([])), policy("dry-run", &json!([]))]), None);
@@ -130,9 +130,10 @@ fn rules_see_claims_only_of_issuers_that_their_policy_believes() {
         (&names[..], "allowed by access policy p1.shop rule 0 (allow)"),
         (&names[1..], "denied: no rule of the access policies p0.shop, p1.shop allows it"),
     ] {
-        let request = Request::new(&ask.method, &ask.uri, &ask.headers, &ask.claims).believed_by(believers);
+        let request =
+            AccessRequest::new(&ask.method, &ask.uri, &ask.headers, &ask.claims).trusted_by(believers);
         let verdict = rules.decide(&ask.caller, &Operation::Request { port: ask.port, request });
-        assert_eq!(verdict.ruling.to_string(), expected);
+        assert_eq!(verdict.outcome.to_string(), expected);
     }
     assert!(ask.decide(&rules).is_allowed(), "without names all believe it");
 }

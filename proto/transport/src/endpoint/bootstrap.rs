@@ -33,7 +33,7 @@ impl BootstrapEndpoint {
     pub fn bind(ip: IpAddr, settings: &TransportSettings) -> Result<Self, ConnectError> {
         tokio::runtime::Handle::try_current()
             .map_err(|error| ConnectError::Endpoint(io::Error::other(error)))?;
-        let mut settings = settings.bounded();
+        let mut settings = settings.clamped();
         settings.datagram_size = settings.datagram_size.min(MAX_DATAGRAM);
         let mut config = endpoint_config(&settings)?;
         config.cid_generator(|| Box::new(RandomCids));

@@ -11,7 +11,7 @@ use std::io;
 use std::net::SocketAddr;
 
 /// The longest text of a peer's that is shown, in bytes.
-const MAX_TEXT: usize = 256;
+const MAX_REASON_LEN: usize = 256;
 
 /// The certificates that the peer showed, leaf first; `None` if it showed none.
 pub fn peer_chain(connection: &Connection) -> Option<Vec<CertificateDer<'static>>> {
@@ -75,13 +75,13 @@ fn transport_reason(code: TransportErrorCode) -> &'static str {
 
 /// Whether the peer ended a connection that stood on this side because the certificate that it was shown is revoked: by its close
 /// code, or by how it refuses the handshake, of which a client is told after it has completed it.
-pub fn says_revoked(error: &ConnectionError) -> bool {
+pub fn is_revoked_close(error: &ConnectionError) -> bool {
     let word = CloseCode::Revoked.reason();
     match error {
         ConnectionError::ApplicationClosed(_) => close_reason(error) == word,
         ConnectionError::ConnectionClosed(close) => {
-            let said = String::from_utf8_lossy(&close.reason);
-            close_reason(error) == "tls-failed" && said.contains(&format!("{word}: "))
+            let reason = String::from_utf8_lossy(&close.reason);
+            close_reason(error) == "tls-failed" && reason.contains(&format!("{word}: "))
         }
         _ => false,
     }
@@ -98,21 +98,35 @@ pub fn close_reason_text(error: &ConnectionError) -> String {
                 Some(code) if close.reason.is_empty() => code.meaning().to_owned(),
                 Some(code) => code.reason().to_owned(),
             };
-            format!("the peer closed the connection: {reason}{}", said(&close.reason))
+            format!("the peer closed the connection: {reason}{}", reason_suffix(&close.reason))
         }
         ConnectionError::ConnectionClosed(close) => match alert(close.error_code) {
             Some(alert) => {
-                format!("the peer refused the TLS handshake with alert {alert}{}", said(&close.reason))
+                format!(
+                    "the peer refused the TLS handshake with alert {alert}{}",
+                    reason_suffix(&close.reason)
+                )
             }
             None => {
-                format!("the peer's QUIC closed the connection: {}{}", close.error_code, said(&close.reason))
+                format!(
+                    "the peer's QUIC closed the connection: {}{}",
+                    close.error_code,
+                    reason_suffix(&close.reason)
+                )
             }
         },
         ConnectionError::TransportError(error) => match alert(error.code) {
             Some(alert) => {
-                format!("the TLS handshake failed with alert {alert}{}", said(error.reason.as_bytes()))
+                format!(
+                    "the TLS handshake failed with alert {alert}{}",
+                    reason_suffix(error.reason.as_bytes())
+                )
             }
-            None => format!("QUIC gave up the connection: {}{}", error.code, said(error.reason.as_bytes())),
+            None => format!(
+                "QUIC gave up the connection: {}{}",
+                error.code,
+                reason_suffix(error.reason.as_bytes())
+            ),
         },
         ConnectionError::VersionMismatch => {
             "the peer speaks no version of QUIC that this side does".to_owned()
@@ -136,18 +150,19 @@ fn alert(code: TransportErrorCode) -> Option<String> {
 }
 
 /// What a peer said, made harmless for a log: bounded, on one line, without control characters.
-fn said(text: &[u8]) -> String {
+fn reason_suffix(text: &[u8]) -> String {
     if text.is_empty() {
         return String::new();
     }
-    let shown = String::from_utf8_lossy(&text[..text.len().min(MAX_TEXT)]);
-    let shown: String = without_type(&shown).chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
+    let shown = String::from_utf8_lossy(&text[..text.len().min(MAX_REASON_LEN)]);
+    let shown: String =
+        strip_rustls_wrapper(&shown).chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
     format!(": {shown}")
 }
 
 /// The cause in what rustls says of a certificate that one of our own rules refuses: it puts the names of its
 /// types around it.
-fn without_type(text: &str) -> &str {
+fn strip_rustls_wrapper(text: &str) -> &str {
     let cause = text.strip_prefix("invalid peer certificate: Other(OtherError(");
     cause.map_or(text, |cause| cause.strip_suffix("))").unwrap_or(cause))
 }

@@ -5,17 +5,17 @@
 #![allow(unsafe_code, reason = "sendmmsg takes pointers; each block says why its pointers are valid")]
 
 use super::ForwardSocket;
-use super::send::{SEARCH, Sent, room};
+use super::send::{SEARCH_DEPTH, SendStats, remaining_segments};
 use quinn_udp::EcnCodepoint;
 use socket2::SockAddr;
 use std::io;
 use std::net::SocketAddr;
 
 /// Room for an ECN mark (int) and a segment size (u16), each with its header and padding, aligned as `cmsghdr`.
-type Control = [u64; 8];
+type CmsgBuffer = [u64; 8];
 
 /// One message to be sent.
-struct Outgoing {
+struct GsoMessage {
     to: SocketAddr,
     ecn: Option<EcnCodepoint>,
     /// The size of each datagram but the last, in bytes.
@@ -29,19 +29,19 @@ struct Outgoing {
 
 /// The messages of a batch and the arrays that the system call wants. All memory is kept between batches.
 #[derive(Default)]
-pub(super) struct Messages {
-    slots: Vec<Outgoing>,
+pub(super) struct GsoMessages {
+    slots: Vec<GsoMessage>,
     used: usize,
     addrs: Vec<SockAddr>,
-    controls: Vec<Control>,
+    controls: Vec<CmsgBuffer>,
     headers: Vec<libc::mmsghdr>,
 }
 
 // SAFETY: the pointers in `slots` and `headers` are only read between `begin` and `flush` of one `SendBatch`, whose lifetime
 // keeps the buffers alive; between batches nobody reads them, so the memory may move to another thread.
-unsafe impl Send for Messages {}
+unsafe impl Send for GsoMessages {}
 
-impl Messages {
+impl GsoMessages {
     pub(super) fn clear(&mut self) {
         self.used = 0;
     }
@@ -58,14 +58,15 @@ impl Messages {
         run: &[u8],
         stride: usize,
     ) -> usize {
-        let newest = self.slots[..self.used].iter_mut().rev().take(SEARCH).find(|message| message.to == to);
+        let newest =
+            self.slots[..self.used].iter_mut().rev().take(SEARCH_DEPTH).find(|message| message.to == to);
         let Some(message) = newest else { return 0 };
         let first = run.len().min(stride);
         let fits = first == message.size || (first < message.size && run.len() <= stride);
         if message.closed || message.ecn != ecn || !fits {
             return 0;
         }
-        let take = run.len().min(room(message.segments, message.bytes, message.size) * stride);
+        let take = run.len().min(remaining_segments(message.segments, message.bytes, message.size) * stride);
         if take > 0 {
             message.add(&run[..take], stride);
         }
@@ -75,7 +76,7 @@ impl Messages {
     /// Starts a message with `run`, which fits in one.
     pub(super) fn start(&mut self, to: SocketAddr, ecn: Option<EcnCodepoint>, run: &[u8], stride: usize) {
         if self.used == self.slots.len() {
-            self.slots.push(Outgoing {
+            self.slots.push(GsoMessage {
                 to,
                 ecn,
                 size: 0,
@@ -93,12 +94,12 @@ impl Messages {
         message.add(run, stride);
     }
 
-    pub(super) fn send(&mut self, socket: &ForwardSocket) -> Sent {
+    pub(super) fn send(&mut self, socket: &ForwardSocket) -> SendStats {
         self.prepare(socket);
-        let mut sent = Sent::default();
+        let mut sent = SendStats::default();
         let mut at = 0;
         while at < self.used {
-            match self.call(socket, at) {
+            match self.sendmmsg(socket, at) {
                 Ok(count) => {
                     for message in &self.slots[at..at + count] {
                         sent.datagrams += message.segments as u64;
@@ -107,7 +108,7 @@ impl Messages {
                     at += count;
                 }
                 Err(error) => {
-                    let (datagrams, lost) = self.slots[at].singly(socket, &error);
+                    let (datagrams, lost) = self.slots[at].send_individually(socket, &error);
                     (sent.datagrams, sent.lost, sent.messages) =
                         (sent.datagrams + datagrams, sent.lost + lost, sent.messages + datagrams);
                     at += 1;
@@ -133,7 +134,7 @@ impl Messages {
     }
 
     /// Sends the messages from `at` on; returns how many the kernel took, at least one.
-    fn call(&mut self, socket: &ForwardSocket, at: usize) -> io::Result<usize> {
+    fn sendmmsg(&mut self, socket: &ForwardSocket, at: usize) -> io::Result<usize> {
         let headers = &mut self.headers[at..];
         let count = libc::c_uint::try_from(headers.len()).unwrap_or(libc::c_uint::MAX);
         // SAFETY: `headers` holds `count` initialised messages; their names, parts and controls point into `addrs`,
@@ -148,7 +149,7 @@ impl Messages {
     }
 }
 
-impl Outgoing {
+impl GsoMessage {
     fn add(&mut self, run: &[u8], stride: usize) {
         self.parts.push(libc::iovec { iov_base: run.as_ptr().cast_mut().cast(), iov_len: run.len() });
         self.bytes += run.len();
@@ -156,7 +157,7 @@ impl Outgoing {
         self.closed = !self.bytes.is_multiple_of(self.size.max(1));
     }
 
-    fn header(&mut self, addr: &SockAddr, control: &mut Control) -> libc::mmsghdr {
+    fn header(&mut self, addr: &SockAddr, control: &mut CmsgBuffer) -> libc::mmsghdr {
         // SAFETY: all fields of mmsghdr are integers and pointers, for which zero is a value
         let mut header: libc::mmsghdr = unsafe { std::mem::zeroed() };
         let message = &mut header.msg_hdr;
@@ -165,7 +166,7 @@ impl Outgoing {
         message.msg_iov = self.parts.as_mut_ptr();
         message.msg_iovlen = self.parts.len() as _;
         message.msg_control = control.as_mut_ptr().cast();
-        message.msg_controllen = std::mem::size_of::<Control>() as _;
+        message.msg_controllen = std::mem::size_of::<CmsgBuffer>() as _;
         let v4 = self.to.is_ipv4();
         let (level, kind) =
             if v4 { (libc::IPPROTO_IP, libc::IP_TOS) } else { (libc::IPPROTO_IPV6, libc::IPV6_TCLASS) };
@@ -173,10 +174,10 @@ impl Outgoing {
         // SAFETY: `control` has room for both entries (asserted below by their sizes) and is aligned as u64
         let used = unsafe {
             let first = libc::CMSG_FIRSTHDR(message);
-            let mut used = put(first, level, kind, mark);
+            let mut used = write_cmsg(first, level, kind, mark);
             if self.segments > 1 {
                 let size = u16::try_from(self.size).unwrap_or(u16::MAX);
-                used += put(libc::CMSG_NXTHDR(message, first), libc::SOL_UDP, libc::UDP_SEGMENT, size);
+                used += write_cmsg(libc::CMSG_NXTHDR(message, first), libc::SOL_UDP, libc::UDP_SEGMENT, size);
             }
             used
         };
@@ -186,25 +187,25 @@ impl Outgoing {
 
     /// Sends the datagrams one by one after the message failed with `error`, where that can help. Returns how many left and
     /// how many did not.
-    fn singly(&self, socket: &ForwardSocket, error: &io::Error) -> (u64, u64) {
+    fn send_individually(&self, socket: &ForwardSocket, error: &io::Error) -> (u64, u64) {
         // a device without checksum offload refuses GSO with EIO, an old kernel with EINVAL
         let gso_refused = matches!(error.raw_os_error(), Some(libc::EIO | libc::EINVAL)) && self.segments > 1;
         if !gso_refused {
             return (0, self.segments as u64);
         }
-        let (mut left, mut lost) = (0, 0);
+        let (mut sent_count, mut lost) = (0, 0);
         for part in &self.parts {
             // SAFETY: the part was made from a slice that the batch still borrows
             let run =
                 unsafe { std::slice::from_raw_parts(part.iov_base.cast::<u8>().cast_const(), part.iov_len) };
             for datagram in run.chunks(self.size.max(1)) {
                 match socket.send_to(datagram, self.to) {
-                    Ok(()) => left += 1,
+                    Ok(()) => sent_count += 1,
                     Err(_) => lost += 1,
                 }
             }
         }
-        (left, lost)
+        (sent_count, lost)
     }
 }
 
@@ -212,7 +213,7 @@ impl Outgoing {
 ///
 /// # Safety
 /// `at` is null, or points to `CMSG_SPACE(size_of::<T>())` writable bytes aligned as `cmsghdr`.
-unsafe fn put<T>(at: *mut libc::cmsghdr, level: libc::c_int, kind: libc::c_int, value: T) -> usize {
+unsafe fn write_cmsg<T>(at: *mut libc::cmsghdr, level: libc::c_int, kind: libc::c_int, value: T) -> usize {
     let size = libc::c_uint::try_from(std::mem::size_of::<T>()).unwrap_or(0);
     if at.is_null() {
         return 0;

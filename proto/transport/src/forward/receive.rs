@@ -6,7 +6,7 @@ use std::io::{self, IoSliceMut};
 use std::net::{SocketAddr, UdpSocket};
 
 /// The room for one message: the kernel hands over up to 64 KiB of datagrams of one source at once (GRO).
-const MESSAGE: usize = 1 << 16;
+const MESSAGE_SIZE: usize = 1 << 16;
 
 /// The buffers of one receive call, used again for the next. About 2 MiB, of which only what was used is resident.
 pub struct ReceiveBatch {
@@ -17,7 +17,7 @@ pub struct ReceiveBatch {
 
 /// One message: one or more datagrams of one source, each of `stride` bytes but the last, which may be shorter.
 #[derive(Clone, Copy, Debug)]
-pub struct Received<'a> {
+pub struct ReceivedMessage<'a> {
     /// Where it came from.
     pub from: SocketAddr,
     /// The ECN mark of its packets (RFC 3168).
@@ -32,7 +32,7 @@ impl ReceiveBatch {
     /// Room for one call.
     pub fn new() -> Self {
         Self {
-            storage: vec![0; MESSAGE * BATCH_SIZE].into_boxed_slice(),
+            storage: vec![0; MESSAGE_SIZE * BATCH_SIZE].into_boxed_slice(),
             metas: [RecvMeta::default(); BATCH_SIZE],
             filled: 0,
         }
@@ -40,7 +40,7 @@ impl ReceiveBatch {
 
     pub(super) fn fill(&mut self, socket: &UdpSocket, state: &UdpSocketState) -> io::Result<usize> {
         self.filled = 0;
-        let mut rest = self.storage.chunks_exact_mut(MESSAGE);
+        let mut rest = self.storage.chunks_exact_mut(MESSAGE_SIZE);
         let mut buffers: [IoSliceMut<'_>; BATCH_SIZE] =
             std::array::from_fn(|_| IoSliceMut::new(rest.next().unwrap_or_default()));
         self.filled = match state.recv(socket.into(), &mut buffers, &mut self.metas) {
@@ -66,16 +66,16 @@ impl ReceiveBatch {
     }
 
     /// The messages of the last call; empty datagrams are left out.
-    pub fn iter(&self) -> impl Iterator<Item = Received<'_>> {
+    pub fn iter(&self) -> impl Iterator<Item = ReceivedMessage<'_>> {
         self.metas[..self.filled]
             .iter()
-            .zip(self.storage.chunks_exact(MESSAGE))
+            .zip(self.storage.chunks_exact(MESSAGE_SIZE))
             .filter(|(meta, _)| meta.len > 0)
-            .map(|(meta, buffer)| Received {
+            .map(|(meta, buffer)| ReceivedMessage {
                 from: canonical(meta.addr),
                 ecn: meta.ecn,
                 stride: meta.stride.max(1),
-                data: &buffer[..meta.len.min(MESSAGE)],
+                data: &buffer[..meta.len.min(MESSAGE_SIZE)],
             })
     }
 }

@@ -1,7 +1,7 @@
 //! Batches of datagrams to send: runs for one destination leave in one GSO message, all messages in one system call.
 
 use super::ForwardSocket;
-use super::mmsg::Messages;
+use super::mmsg::GsoMessages;
 use quinn_udp::EcnCodepoint;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
@@ -16,12 +16,12 @@ const OPEN_MESSAGES: usize = 16;
 /// The memory of a [`SendBatch`], used again for the next.
 #[derive(Default)]
 pub struct SendQueue {
-    messages: Messages,
+    messages: GsoMessages,
 }
 
 /// What became of a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sent {
+pub struct SendStats {
     /// Datagrams that the kernel took.
     pub datagrams: u64,
     /// System messages they left in.
@@ -76,16 +76,16 @@ impl<'data> SendBatch<'_, 'data> {
     }
 
     /// Sends everything through `socket`.
-    pub fn flush(self, socket: &ForwardSocket) -> Sent {
-        if self.is_empty() { Sent::default() } else { self.queue.messages.send(socket) }
+    pub fn flush(self, socket: &ForwardSocket) -> SendStats {
+        if self.is_empty() { SendStats::default() } else { self.queue.messages.send(socket) }
     }
 }
 
 /// How much of a run a message of `segments` datagrams and `bytes` bytes, of `size` each, can still take.
-pub(super) fn room(segments: usize, bytes: usize, size: usize) -> usize {
+pub(super) fn remaining_segments(segments: usize, bytes: usize, size: usize) -> usize {
     let by_count = MAX_SEGMENTS.saturating_sub(segments);
     let by_bytes = MAX_BYTES.saturating_sub(bytes) / size.max(1);
     by_count.min(by_bytes)
 }
 
-pub(super) const SEARCH: usize = OPEN_MESSAGES;
+pub(super) const SEARCH_DEPTH: usize = OPEN_MESSAGES;

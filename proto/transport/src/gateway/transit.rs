@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// The first byte of [`transit_addr`]: 241.0.0.0/8 is of the block that is kept for future use (RFC 1112 section 4), and the other
 /// three bytes hold a cluster id.
-const BLOCK: u8 = 241;
+const TRANSIT_PREFIX: u8 = 241;
 /// quinn wants a port.
 const PORT: u16 = 7443;
 
@@ -15,14 +15,14 @@ const PORT: u16 = 7443;
 /// way its packets take, so a change of way is no migration. Nothing is ever sent to it, and nothing is taken that comes from it.
 pub fn transit_addr(cluster: ClusterId) -> SocketAddr {
     let [_, a, b, c] = cluster.get().to_be_bytes();
-    SocketAddr::new(Ipv4Addr::new(BLOCK, a, b, c).into(), PORT)
+    SocketAddr::new(Ipv4Addr::new(TRANSIT_PREFIX, a, b, c).into(), PORT)
 }
 
 /// The cluster for which `addr` stands, if it is one of [`transit_addr`], in whatever form a socket shows it.
 pub fn transit_cluster(addr: SocketAddr) -> Option<ClusterId> {
     match canonical(addr).ip() {
         IpAddr::V4(ip) => match ip.octets() {
-            [BLOCK, a, b, c] => ClusterId::new(u32::from_be_bytes([0, a, b, c])),
+            [TRANSIT_PREFIX, a, b, c] => ClusterId::new(u32::from_be_bytes([0, a, b, c])),
             _ => None,
         },
         IpAddr::V6(_) => None,

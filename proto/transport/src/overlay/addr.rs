@@ -18,7 +18,7 @@ pub(super) fn to_socket(addr: SocketAddr, v6: bool) -> Option<SocketAddr> {
 
 /// The source of a packet in the form of [`to_socket`].
 #[inline]
-pub(super) fn normal(source: SocketAddr) -> SocketAddr {
+pub(super) fn normalize_source(source: SocketAddr) -> SocketAddr {
     match source {
         SocketAddr::V6(mut addr) => {
             addr.set_flowinfo(0);
@@ -48,6 +48,6 @@ mod tests {
             assert_eq!(to_socket(addr, socket_is_v6), expected, "{addr} {socket_is_v6}");
         }
         let labelled = SocketAddrV6::new("2001:db8::1".parse().unwrap(), 7443, 5, 0).into();
-        assert_eq!(normal(labelled), v6);
+        assert_eq!(normalize_source(labelled), v6);
     }
 }

@@ -1,6 +1,6 @@
 //! Batches of datagrams: how they are split for sending, and how probes are taken out of received ones.
 
-use causeway_wire::packet::Datagram;
+use causeway_wire::packet::DatagramKind;
 use causeway_wire::probe::PROBE_LEN;
 
 /// The most bytes of one send: a UDP datagram's 65,507, rounded down. A larger batch fails with EMSGSIZE, which quinn-udp
@@ -9,7 +9,7 @@ const MAX_BATCH: usize = 65_000;
 
 /// How many datagrams of `size` bytes one send may carry; at least one.
 #[inline]
-pub(super) fn per_call(size: usize) -> usize {
+pub(super) fn datagrams_per_call(size: usize) -> usize {
     (MAX_BATCH / size.max(1)).max(1)
 }
 
@@ -49,7 +49,7 @@ pub(super) fn take_probes(batch: &mut [u8], stride: usize, mut take: impl FnMut(
 #[inline]
 fn probe(datagram: &[u8]) -> Option<&[u8; PROBE_LEN]> {
     let probe: &[u8; PROBE_LEN] = datagram.try_into().ok()?;
-    (Datagram::classify(probe[0]) == Datagram::Probe).then_some(probe)
+    (DatagramKind::classify(probe[0]) == DatagramKind::Probe).then_some(probe)
 }
 
 #[cfg(test)]
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn the_clamp_keeps_batches_below_64_kib() {
-        assert_eq!([1200, 1452, 8900, 70_000, 0].map(per_call), [54, 44, 7, 1, 65_000]);
+        assert_eq!([1200, 1452, 8900, 70_000, 0].map(datagrams_per_call), [54, 44, 7, 1, 65_000]);
     }
 
     fn datagram(is_probe: bool, len: usize, tag: u8) -> Vec<u8> {

@@ -5,7 +5,7 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 
 /// What is asked for: with the usual 208 KiB bursts are lost.
-const ASKED: usize = 4 << 20;
+const REQUESTED_BUFFER_SIZE: usize = 4 << 20;
 
 /// The socket buffers that the system granted, in bytes; raise `net.core.rmem_max` and `net.core.wmem_max` where they are below
 /// 4 MiB.
@@ -26,7 +26,10 @@ pub(super) fn socket(addr: SocketAddr) -> io::Result<(UdpSocket, BufferSizes)> {
     socket.set_nonblocking(true)?;
     socket.bind(&addr.into())?;
     // the system grants what it allows without an error; a refusal leaves its default, which is reported
-    let refused = [socket.set_recv_buffer_size(ASKED), socket.set_send_buffer_size(ASKED)];
+    let refused = [
+        socket.set_recv_buffer_size(REQUESTED_BUFFER_SIZE),
+        socket.set_send_buffer_size(REQUESTED_BUFFER_SIZE),
+    ];
     if let Some(error) = refused.into_iter().find_map(Result::err) {
         tracing::debug!(%error, "the system refused larger socket buffers");
     }

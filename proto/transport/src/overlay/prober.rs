@@ -1,10 +1,10 @@
 //! The task that probes: sends what is due, counts what is overdue.
 
 use super::Inner;
-use super::link::Link;
-use super::table::Table;
+use super::gateway_selection::NextHopTable;
+use super::next_hop::NextHop;
 use crate::forward::canonical;
-use crate::path::Transition;
+use crate::path_liveness::PathTransition;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 const MIN_SLEEP: Duration = Duration::from_millis(1);
 
 /// What to wait for before the next round.
-struct Wait {
+struct ProberWait {
     until: Option<Instant>,
     /// The socket's buffer was full: a probe waits for room.
     writable: bool,
@@ -30,16 +30,16 @@ pub(super) async fn run(inner: Arc<Inner>, token: CancellationToken) {
                 None => std::future::pending().await,
             }
         };
-        let room = async {
+        let writable = async {
             match wait.writable {
-                true => inner.io.room().await,
+                true => inner.io.writable().await,
                 false => std::future::pending().await,
             }
         };
         tokio::select! {
             () = token.cancelled() => {}
             () = sleep => {}
-            () = room => {}
+            () = writable => {}
             () = inner.wake.notified() => {}
         }
     }
@@ -47,14 +47,14 @@ pub(super) async fn run(inner: Arc<Inner>, token: CancellationToken) {
 
 impl Inner {
     /// Serves every timer that has expired.
-    fn probe_round(&self) -> Wait {
+    fn probe_round(&self) -> ProberWait {
         let (now, clock) = (Instant::now(), self.clock());
         let table = self.table.load();
-        let mut wait = Wait { until: None, writable: false };
-        for link in table.links() {
-            self.expire(link, now, clock);
-            wait.writable |= !self.send_due(&table, link, now, clock);
-            let (due, timeout) = link.step(|path| (path.next_due(link.in_use(clock)), path.next_timeout()));
+        let mut wait = ProberWait { until: None, writable: false };
+        for hop in table.hops() {
+            self.expire(hop, now, clock);
+            wait.writable |= !self.send_due(&table, hop, now, clock);
+            let (due, timeout) = hop.update(|path| (path.next_due(hop.in_use(clock)), path.next_timeout()));
             // a probe that is due at once could not be sent: it waits for room or for keys
             wait.until = [wait.until, due, timeout].into_iter().flatten().min();
         }
@@ -62,28 +62,28 @@ impl Inner {
         wait
     }
 
-    fn expire(&self, link: &Link, now: Instant, clock: u64) {
-        let (change, missed) = link.step(|path| {
+    fn expire(&self, hop: &NextHop, now: Instant, clock: u64) {
+        let (change, missed) = hop.update(|path| {
             let before = path.missed();
             (path.on_timeout(now), path.missed() - before)
         });
         self.metrics.probes_missed.inc_by(missed);
-        self.on_change(link, change, clock);
+        self.on_change(hop, change, clock);
     }
 
     /// Sends the probe that is due, if one is; false when the socket has no room for it.
-    fn send_due(&self, table: &Table, link: &Link, now: Instant, clock: u64) -> bool {
+    fn send_due(&self, table: &NextHopTable, hop: &NextHop, now: Instant, clock: u64) -> bool {
         let Some(attached) = table.attached.as_deref() else { return true };
-        let in_use = link.in_use(clock);
-        let Some(seq) = link.step(|path| path.poll_probe(now, in_use)) else { return true };
-        let (probe, key) = link.probe(attached, seq, in_use);
-        match self.io.send(|socket| socket.send_to(&probe.encode(&key), link.addr)) {
+        let in_use = hop.in_use(clock);
+        let Some(seq) = hop.update(|path| path.poll_probe(now, in_use)) else { return true };
+        let (probe, key) = hop.probe(attached, seq, in_use);
+        match self.io.send(|socket| socket.send_to(&probe.encode(&key), hop.addr)) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                link.step(|path| path.cancel(seq));
+                hop.update(|path| path.cancel(seq));
                 return false;
             }
             // no route, no buffers: an unanswered probe says it soon enough
-            Err(error) => tracing::debug!(addr = %link.addr, %error, "a probe could not be sent"),
+            Err(error) => tracing::debug!(addr = %hop.addr, %error, "a probe could not be sent"),
             Ok(_) => {}
         }
         self.metrics.probes_sent.inc();
@@ -91,17 +91,17 @@ impl Inner {
     }
 
     /// Publishes and logs a link's change.
-    pub(super) fn on_change(&self, link: &Link, change: Option<Transition>, clock: u64) {
+    pub(super) fn on_change(&self, hop: &NextHop, change: Option<PathTransition>, clock: u64) {
         let Some(change) = change else { return };
-        if change == Transition::Dead && !link.is_direct() && link.in_use(clock) {
+        if change == PathTransition::Dead && !hop.is_direct() && hop.in_use(clock) {
             self.switches.fetch_add(1, Ordering::Relaxed);
             self.metrics.gateway_switches.inc();
         }
-        self.refresh();
-        let (peer, addr) = (link.peer_name(), canonical(link.addr));
+        self.publish_liveness();
+        let (peer, addr) = (hop.peer_name(), canonical(hop.addr));
         match change {
-            Transition::Alive => tracing::info!(%peer, %addr, "path is up: it answers probes"),
-            Transition::Dead => {
+            PathTransition::Alive => tracing::info!(%peer, %addr, "path is up: it answers probes"),
+            PathTransition::Dead => {
                 tracing::warn!(%peer, %addr, "path is down: it does not answer probes, takes no packets, or was started again")
             }
         }

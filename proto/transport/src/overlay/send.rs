@@ -1,7 +1,7 @@
 //! What leaves: each transmit goes to the place that its destination connection ID picks.
 
 use super::Inner;
-use super::batch::per_call;
+use super::batch::datagrams_per_call;
 use causeway_wire::Cid;
 use causeway_wire::packet::dcid;
 use quinn_udp::Transmit;
@@ -17,17 +17,17 @@ impl Inner {
         let size = transmit.segment_size.unwrap_or(contents.len()).max(1);
         let datagrams = contents.len().div_ceil(size) as u64;
         let table = self.table.load();
-        let Some(link) = dcid(contents).and_then(|id| table.route(&Cid(*id))) else {
+        let Some(hop) = dcid(contents).and_then(|id| table.select_hop(&Cid(*id))) else {
             self.metrics.unrouted.inc_by(datagrams);
             return Ok(());
         };
-        if link.touch(self.clock()) {
+        if hop.touch(self.clock()) {
             self.wake.notify_one();
         }
-        if self.send_batch(transmit, link.addr, size)? {
+        if self.send_batch(transmit, hop.addr, size)? {
             self.metrics.sent_datagrams.inc_by(datagrams);
             self.metrics.sent_bytes.inc_by(contents.len() as u64);
-            if link.is_direct() {
+            if hop.is_direct() {
                 self.metrics.direct_datagrams.inc_by(datagrams);
             }
         }
@@ -37,11 +37,11 @@ impl Inner {
     /// Sends in as many calls as it takes; false if the end of the batch was dropped, which happens when the socket is full after
     /// the first call: to ask for a retry would send its beginning twice.
     fn send_batch(&self, transmit: &Transmit<'_>, to: SocketAddr, size: usize) -> io::Result<bool> {
-        let at_once = per_call(size) * size;
-        if transmit.contents.len() > at_once {
+        let bytes_per_call = datagrams_per_call(size) * size;
+        if transmit.contents.len() > bytes_per_call {
             self.metrics.send_split.inc();
         }
-        for (call, contents) in transmit.contents.chunks(at_once).enumerate() {
+        for (call, contents) in transmit.contents.chunks(bytes_per_call).enumerate() {
             let segment_size = (contents.len() > size).then_some(size);
             let part = Transmit { destination: to, ecn: transmit.ecn, contents, segment_size, src_ip: None };
             match self.io.send(|socket| self.state.send(socket.into(), &part)) {

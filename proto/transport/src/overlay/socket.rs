@@ -1,6 +1,6 @@
 //! The overlay as quinn's socket.
 
-use super::watched::Waiting;
+use super::socket_readiness::WritableWaiter;
 use super::{Inner, virtual_addr};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use quinn_udp::{BATCH_SIZE, RecvMeta, Transmit};
@@ -13,13 +13,13 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
 /// For how many batches a receive call makes room at least. Each place costs, and mostly one is found.
-const FEW: usize = 4;
+const MIN_RECEIVE_SLOTS: usize = 4;
 /// How many failed receive calls are passed over in one poll before the task yields.
 const MAX_FAILURES: u32 = 16;
 
 impl AsyncUdpSocket for Inner {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Box::pin(Poller { socket: self, waiting: Waiting::default() })
+        Box::pin(WritablePoller { socket: self, waiting: WritableWaiter::default() })
     }
 
     #[inline]
@@ -35,7 +35,7 @@ impl AsyncUdpSocket for Inner {
     ) -> Poll<io::Result<usize>> {
         let mut failures = 0;
         let count = loop {
-            ready!(self.io.poll_arrival(cx))?;
+            ready!(self.io.poll_readable(cx))?;
             match self.receive(bufs, meta) {
                 Ok(count) => break count,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -53,7 +53,7 @@ impl AsyncUdpSocket for Inner {
         };
         let table = self.table.load();
         for (meta, buf) in meta.iter_mut().zip(bufs).take(count) {
-            self.sort(&table, meta, buf);
+            self.filter_batch(&table, meta, buf);
         }
         Poll::Ready(Ok(count))
     }
@@ -88,7 +88,7 @@ impl Inner {
         let mut short = None;
         let result = self.io.receive(|socket| {
             let count = self.state.recv(socket.into(), &mut bufs[..offered], &mut meta[..offered])?;
-            self.slots.store((count * 2).max(FEW), Ordering::Relaxed);
+            self.slots.store((count * 2).max(MIN_RECEIVE_SLOTS), Ordering::Relaxed);
             if count < offered {
                 short = Some(count);
                 return Err(io::ErrorKind::WouldBlock.into());
@@ -100,19 +100,19 @@ impl Inner {
 }
 
 /// Waits for room in the socket's buffer for one connection.
-struct Poller {
+struct WritablePoller {
     socket: Arc<Inner>,
-    waiting: Waiting,
+    waiting: WritableWaiter,
 }
 
-impl UdpPoller for Poller {
+impl UdpPoller for WritablePoller {
     fn poll_writable(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        this.socket.io.poll_room(cx, &mut this.waiting).map(Ok)
+        this.socket.io.poll_writable(cx, &mut this.waiting).map(Ok)
     }
 }
 
-impl fmt::Debug for Poller {
+impl fmt::Debug for WritablePoller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Poller")
     }

@@ -28,7 +28,7 @@ async fn a_batch_of_more_than_64_kib_is_split() {
     receiver.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     let overlay = overlay(8900);
     overlay
-        .set_gateways(vec![GatewayTarget { node: NodeId(1), addrs: vec![receiver.local_addr().unwrap()] }]);
+        .set_gateways(vec![OverlayGateway { node: NodeId(1), addrs: vec![receiver.local_addr().unwrap()] }]);
     let mut batch = packet(8900).repeat(10);
     batch.extend(packet(500));
     let socket = overlay.socket();
@@ -51,7 +51,7 @@ async fn what_has_nowhere_to_go_is_counted_and_no_error() {
     let socket = overlay.socket();
     socket.try_send(&transmit(&packet(1200), None)).unwrap();
     overlay
-        .set_gateways(vec![GatewayTarget { node: NodeId(1), addrs: vec!["127.0.0.1:9".parse().unwrap()] }]);
+        .set_gateways(vec![OverlayGateway { node: NodeId(1), addrs: vec!["127.0.0.1:9".parse().unwrap()] }]);
     // a stateless reset has random bytes where the destination would be
     socket.try_send(&transmit(&[0x50; 43], None)).unwrap();
     socket.try_send(&transmit(&[], None)).unwrap();
@@ -65,7 +65,7 @@ async fn connection_ids_are_minted_under_the_newest_key() {
     let cluster = ClusterId::new(1).unwrap();
     for epoch in [3, 4] {
         let keys = (3..=epoch).map(|epoch| (Epoch(epoch), [u8::try_from(epoch).unwrap(); 16]));
-        overlay.attach(Attachment {
+        overlay.attach(OverlayAttachment {
             cluster,
             workload: WorkloadId(6),
             cid_keys: CidKeys::new(cluster, keys),
@@ -74,7 +74,7 @@ async fn connection_ids_are_minted_under_the_newest_key() {
         });
         let cid = overlay.mint().unwrap();
         assert_eq!(u64::from(cid.epoch_bits()), epoch);
-        assert_eq!(overlay.attachment().unwrap().cid_keys.open(&cid), Some(WorkloadId(6)));
+        assert_eq!(overlay.attachment().unwrap().cid_keys.decode(&cid), Some(WorkloadId(6)));
     }
     assert_ne!(overlay.mint(), overlay.mint());
     let shown = format!("{:?} {overlay:?}", overlay.attachment().unwrap());

@@ -8,11 +8,11 @@ use causeway_identity::{
 };
 use causeway_model::{ClusterId, Epoch, NodeId, SpiffeId, WorkloadId};
 use causeway_transport::{
-    Attachment, Connection, ConnectionKind, Destination, GatewayTarget, Overlay, OverlayEndpoint,
-    TransportSettings,
+    Connection, ConnectionKind, Overlay, OverlayAttachment, OverlayDestination, OverlayEndpoint,
+    OverlayGateway, TransportSettings,
 };
-use causeway_wire::packet::{Datagram, dcid};
-use causeway_wire::probe::{Answer, Probe, ProbeScope, ResponderState, verify, workload_key};
+use causeway_wire::packet::{DatagramKind, dcid};
+use causeway_wire::probe::{Probe, ProbeReply, ProbeScope, ResponderState, verify, workload_key};
 use causeway_wire::{Cid, CidKeys, CidKind, alpn};
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -121,7 +121,7 @@ impl FakeGateway {
                 continue;
             }
             let packet = &buffer[..len];
-            if Datagram::classify(packet[0]) == Datagram::Probe {
+            if DatagramKind::classify(packet[0]) == DatagramKind::Probe {
                 if let Some(answer) = self.answer(packet, from) {
                     let _ = socket.try_send_to(&answer, from);
                 }
@@ -146,7 +146,7 @@ impl FakeGateway {
         if probe.cookie == cookie {
             self.workloads.lock().unwrap().insert(WorkloadId(probe.sender), from);
         }
-        let answer = Answer {
+        let answer = ProbeReply {
             scope: ProbeScope::Workload,
             state: ResponderState::Ready,
             interval_ms: 0,
@@ -161,7 +161,7 @@ impl FakeGateway {
     fn next_hop(&self, packet: &[u8]) -> Option<SocketAddr> {
         let cid = Cid(*dcid(packet)?);
         let workload = match cid.kind()? {
-            CidKind::Workload => cid_keys().open(&cid)?,
+            CidKind::Workload => cid_keys().decode(&cid)?,
             CidKind::Service => WorkloadId(cid.handle()?.0),
             CidKind::Endpoint => self.tagged(cid.tag()?)?,
             CidKind::Gateway => return None,
@@ -175,8 +175,8 @@ impl FakeGateway {
         workloads.keys().copied().find(|&workload| keys.newest().unwrap().endpoint_tag(workload) == tag)
     }
 
-    pub fn target(&self) -> GatewayTarget {
-        GatewayTarget { node: self.node, addrs: vec![self.addr] }
+    pub fn target(&self) -> OverlayGateway {
+        OverlayGateway { node: self.node, addrs: vec![self.addr] }
     }
 }
 
@@ -202,7 +202,7 @@ impl Sidecar {
         let overlay = Overlay::bind(addr.parse().unwrap(), settings).unwrap();
         let endpoint = OverlayEndpoint::new(&overlay, server, settings).unwrap();
         let workload = WorkloadId(workload);
-        overlay.attach(Attachment {
+        overlay.attach(OverlayAttachment {
             cluster: cluster(),
             workload,
             cid_keys: cid_keys(),
@@ -224,7 +224,7 @@ impl Sidecar {
     /// A data connection from here to `server`, which has let it in.
     pub async fn connect(&self, server: &Self, tls: Arc<rustls::ClientConfig>) -> (Connection, Connection) {
         let (client, server) = self.handshake(server, tls).await;
-        TransportSettings::default().let_in(&server);
+        TransportSettings::default().admit(&server);
         (client, server)
     }
 
@@ -232,7 +232,7 @@ impl Sidecar {
     pub async fn handshake(&self, server: &Self, tls: Arc<rustls::ClientConfig>) -> (Connection, Connection) {
         let tag = cid_keys().newest().unwrap().endpoint_tag(server.workload);
         let cid = Cid::endpoint(cluster(), Epoch(1), tag, 0);
-        let destination = Destination::Workload(cid);
+        let destination = OverlayDestination::Workload(cid);
         let connecting = self.endpoint.connect(destination, tls, NAME, ConnectionKind::Data).unwrap();
         let accepted = async { server.endpoint.accept().await.unwrap().await };
         let (client, server) = tokio::join!(connecting, accepted);

@@ -4,7 +4,7 @@ use crate::messages::Examples;
 use crate::nouns::*;
 use causeway_model::{AccessPolicy, Health, NodeId, Revision, Route, Vip, WorkloadId};
 use causeway_wire::Message;
-use causeway_wire::ctl::*;
+use causeway_wire::control::*;
 use causeway_wire::view::{Offer, RouteView, ServiceRoutes, ServiceView};
 
 pub(crate) fn to_gateway() -> Examples<ToGateway> {
@@ -19,7 +19,7 @@ pub(crate) fn to_gateway() -> Examples<ToGateway> {
         .with("report-health", ReportHealth { service: parsed("a.b"), health: Health::Unhealthy })
         .with("subscribe", Subscribe { services: vec![parsed("a.b"), parsed("payments.shop")] })
         .with("watch-instances", WatchInstances { instances: instances() })
-        .with("goodbye", Goodbye {})
+        .with("goodbye", Deregister {})
         .with("trust", TrustReport { bundles: Revision(300), root: [7; 8] })
         .with("ask-vip", AskVip { request: 5, name: parsed("payments.shop") })
         .with("ask-vip-pinned", AskVip { request: 6, name: parsed("payments.shop@phx") })

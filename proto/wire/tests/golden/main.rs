@@ -20,7 +20,7 @@ mod packets;
 mod peer;
 mod tokens;
 
-use causeway_wire::ctl::{ToGateway, ToSidecar};
+use causeway_wire::control::{ToGateway, ToSidecar};
 use causeway_wire::data::DataMessage;
 use causeway_wire::link::LinkMessage;
 use causeway_wire::peer::PeerMessage;

@@ -7,7 +7,7 @@ use causeway_model::{Epoch, NodeId, ServiceHandle, WorkloadId};
 use causeway_wire::cid::{Cid, CidKey, CidKeys};
 use causeway_wire::datagram::{CapsuleDecoder, FlowId, put_capsule};
 use causeway_wire::envelope::{Envelope, MAX_HOPS};
-use causeway_wire::packet::Header;
+use causeway_wire::packet::PacketHeader;
 use causeway_wire::probe::*;
 use causeway_wire::{CloseCode, alpn};
 
@@ -32,7 +32,7 @@ fn cids() -> Vec<Sample> {
     let (cluster, workload, tail) =
         (cluster_id(0x0a_0b0c), WorkloadId(0x0102_0304_0506_0708), 0x99aa_bbcc_ddee_ff00);
     let keys = CidKeys::new(cluster, [(Epoch(0x23), [0x5a; 16])]);
-    let minted = keys.mint(workload, tail).unwrap();
+    let minted = keys.encode(workload, tail).unwrap();
     let tag = CidKey::new(Epoch(0x23), [0x5a; 16]).endpoint_tag(workload);
     let cid = |name, cid: Cid, read: fn(&Cid) -> Option<u64>, value: u64| {
         Sample::bytes(name, cid.0, move |bytes| {
@@ -44,7 +44,7 @@ fn cids() -> Vec<Sample> {
     vec![
         Sample::bytes("cid.workload", minted.0, move |bytes| {
             let cid = Cid::from_slice(bytes).ok_or("not 20 bytes")?;
-            same(&keys.open(&cid), &Some(workload))
+            same(&keys.decode(&cid), &Some(workload))
         }),
         cid("cid.service", Cid::service(cluster, handle, tail), |c| c.handle().map(|h| h.0), handle.0),
         cid("cid.gateway", Cid::gateway(cluster, NodeId(3), tail), |c| c.node().map(|n| n.0), 3),
@@ -77,7 +77,7 @@ fn probes() -> Vec<Sample> {
             seq: 0x1000,
             cookie: [0xc0; 16],
             in_use: scope == ProbeScope::Workload,
-            deaf: false,
+            replies_lost: false,
         };
         Sample::bytes(format!("probe.{}", name(scope)), probe.encode(&KEY), move |bytes| {
             same(&Probe::decode(datagram(bytes)?), &Some(probe))
@@ -88,9 +88,10 @@ fn probes() -> Vec<Sample> {
 
 fn answers() -> Vec<Sample> {
     let sample = |(file, scope, state)| {
-        let answer = Answer { scope, state, interval_ms: 500, responder: 2, seq: 0x1000, cookie: [0xc1; 16] };
+        let answer =
+            ProbeReply { scope, state, interval_ms: 500, responder: 2, seq: 0x1000, cookie: [0xc1; 16] };
         Sample::bytes(file, answer.encode(&KEY), move |bytes| {
-            same(&Answer::decode(datagram(bytes)?), &Some(answer))
+            same(&ProbeReply::decode(datagram(bytes)?), &Some(answer))
         })
     };
     [
@@ -107,7 +108,7 @@ fn envelope() -> Sample {
     let envelope = Envelope { hops: MAX_HOPS, origin: cluster_id(0x0a_0b0c) };
     let written = [&envelope.encode()[..], &packet].concat();
     Sample::bytes("envelope", written, move |bytes| {
-        let header = Header::parse(&packet).map_err(|error| error.to_string())?;
+        let header = PacketHeader::parse(&packet).map_err(|error| error.to_string())?;
         same(&Envelope::parse(bytes), &Ok((envelope, header, &packet[..])))
     })
 }

@@ -5,7 +5,7 @@ use crate::link::introduction;
 use crate::nouns::{cluster_id, parsed};
 use causeway_model::GatewayRole;
 use causeway_wire::evidence::{Evidence, SignedEvidence, instance_challenge};
-use causeway_wire::token::*;
+use causeway_wire::join_token::*;
 use std::fmt::{Debug, Display};
 use std::str::FromStr;
 
@@ -15,9 +15,9 @@ pub(crate) fn samples() -> Vec<Sample> {
     let join = |join| JoinToken { core: core(), join };
     let services = vec![parsed("a.b"), parsed("payments.shop")];
     let mut all = vec![
-        token("token.join-workload", join(JoinFor::Workload(services))),
-        token("token.join-gateway", join(JoinFor::Gateway(GatewayRole::Gateway))),
-        token("token.join-forwarder", join(JoinFor::Gateway(GatewayRole::Forwarder))),
+        token("token.join-workload", join(JoinScope::Workload(services))),
+        token("token.join-gateway", join(JoinScope::Gateway(GatewayRole::Gateway))),
+        token("token.join-forwarder", join(JoinScope::Gateway(GatewayRole::Forwarder))),
         token("token.link", LinkToken { core: core(), for_cluster: None }),
         token("token.link-for-one", LinkToken { core: core(), for_cluster: Some(parsed("phx")) }),
     ];

@@ -1,49 +1,53 @@
 //! Access policies.
 
-use crate::catalog::{Effect, done};
-use crate::{Bound, Catalog, Event, Refusal, RemoveAccessPolicy, SetAccessPolicy};
+use crate::catalog::{CommandEffect, done};
+use crate::{Catalog, CatalogEvent, CatalogLimit, Refusal, RemoveAccessPolicy, SetAccessPolicy};
 use causeway_model::{AccessTarget, PolicyName};
 use std::collections::BTreeSet;
 
 impl Catalog {
-    pub(crate) fn set_access_policy(&mut self, c: &SetAccessPolicy) -> Result<Effect, Refusal> {
-        self.own()?;
-        let known = self.access.get(&c.name);
-        if known == Some(&c.policy) {
+    pub(crate) fn set_access_policy(&mut self, c: &SetAccessPolicy) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
+        let existing = self.access.get(&c.name);
+        if existing == Some(&c.policy) {
             return Ok(done([]));
         }
-        let before = known.map(|policy| policy.service().clone());
+        let before = existing.map(|policy| policy.service().clone());
         if before.is_none() {
-            Bound::AccessPolicies.check(self.access.len() + 1)?;
+            CatalogLimit::AccessPolicies.check(self.access.len() + 1)?;
         }
         let target = c.policy.service();
         if before.as_ref() != Some(target) {
-            self.check_room(target, before.as_ref())?;
+            self.check_policy_limit(target, before.as_ref())?;
         }
-        self.forget_target(&c.name);
+        self.unindex_policy(&c.name);
         self.by_target.update(target, BTreeSet::new, |names| names.insert(c.name.clone()));
         self.access.insert(c.name.clone(), c.policy.clone());
         self.access_changed = self.revision;
-        Ok(done([Event::AccessChanged(c.name.clone())]))
+        Ok(done([CatalogEvent::AccessChanged(c.name.clone())]))
     }
 
-    pub(crate) fn remove_access_policy(&mut self, c: &RemoveAccessPolicy) -> Result<Effect, Refusal> {
-        self.own()?;
+    pub(crate) fn remove_access_policy(&mut self, c: &RemoveAccessPolicy) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         if !self.access.contains_key(&c.name) {
             return Err(Refusal::AccessPolicyUnknown { name: c.name.clone() });
         }
-        self.forget_target(&c.name);
+        self.unindex_policy(&c.name);
         self.access.remove(&c.name);
         self.access_changed = self.revision;
-        Ok(done([Event::AccessChanged(c.name.clone())]))
+        Ok(done([CatalogEvent::AccessChanged(c.name.clone())]))
     }
 
     /// Refuses a further policy for `target` where a service would have more than sidecars take. The policy left `before`, if it was
     /// for something else.
-    fn check_room(&self, target: &AccessTarget, before: Option<&AccessTarget>) -> Result<(), Refusal> {
+    fn check_policy_limit(
+        &self,
+        target: &AccessTarget,
+        before: Option<&AccessTarget>,
+    ) -> Result<(), Refusal> {
         let count = |target: &AccessTarget| {
-            let known = self.by_target.get(target).map_or(0, BTreeSet::len);
-            known - usize::from(before == Some(target) && known > 0)
+            let existing = self.by_target.get(target).map_or(0, BTreeSet::len);
+            existing - usize::from(before == Some(target) && existing > 0)
         };
         let wide = count(&AccessTarget::Namespace(target.namespace().clone()));
         let own = match target {
@@ -53,10 +57,10 @@ impl Catalog {
                 self.by_target.keys().filter(inside).map(count).max().unwrap_or(0)
             }
         };
-        Bound::ServicePolicies.check(wide + own + 1)
+        CatalogLimit::ServicePolicies.check(wide + own + 1)
     }
 
-    fn forget_target(&mut self, name: &PolicyName) {
+    fn unindex_policy(&mut self, name: &PolicyName) {
         let Some(target) = self.access.get(name).map(|policy| policy.service().clone()) else { return };
         if let Some(names) = self.by_target.get_mut(&target) {
             names.remove(name);

@@ -1,37 +1,40 @@
 //! Attestors, and the workloads that they vouch for.
 
-use crate::catalog::{Context, Effect, done};
-use crate::persistent::PersistentMap;
-use crate::{AdmitWorkload, Bound, Catalog, Event, Refusal, RemoveAttestor, ServiceDeclaration, SetAttestor};
+use crate::catalog::{CommandContext, CommandEffect, done};
+use crate::persistent_map::PersistentMap;
+use crate::{
+    AdmitWorkload, Catalog, CatalogEvent, CatalogLimit, Refusal, RemoveAttestor, ServiceDeclaration,
+    SetAttestor,
+};
 use causeway_model::{PortSet, RevokedSubject, SpiffeRole};
 
 impl Catalog {
-    pub(crate) fn set_attestor(&mut self, c: &SetAttestor) -> Result<Effect, Refusal> {
-        self.own()?;
-        let known = self.attestors.get(&c.name);
-        if known == Some(&c.attestor) {
+    pub(crate) fn set_attestor(&mut self, c: &SetAttestor) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
+        let existing = self.attestors.get(&c.name);
+        if existing == Some(&c.attestor) {
             return Ok(done([]));
         }
-        if known.is_none() {
-            Bound::Attestors.check(self.attestors.len() + 1)?;
+        if existing.is_none() {
+            CatalogLimit::Attestors.check(self.attestors.len() + 1)?;
         }
         self.attestors.insert(c.name.clone(), c.attestor.clone());
-        Ok(done([Event::AttestorChanged(c.name.clone())]))
+        Ok(done([CatalogEvent::AttestorChanged(c.name.clone())]))
     }
 
-    pub(crate) fn remove_attestor(&mut self, c: &RemoveAttestor) -> Result<Effect, Refusal> {
-        self.own()?;
+    pub(crate) fn remove_attestor(&mut self, c: &RemoveAttestor) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         if self.attestors.remove(&c.name).is_none() {
             return Err(Refusal::AttestorUnknown { name: c.name.clone() });
         }
-        Ok(done([Event::AttestorChanged(c.name.clone())]))
+        Ok(done([CatalogEvent::AttestorChanged(c.name.clone())]))
     }
 
     pub(crate) fn admit_workload(
         &mut self,
-        context: Context<'_>,
+        context: CommandContext<'_>,
         c: &AdmitWorkload,
-    ) -> Result<Effect, Refusal> {
+    ) -> Result<CommandEffect, Refusal> {
         self.check_admission(c)?;
         let events = declarations(c).filter_map(|service| self.grant(context, &c.identity, &service));
         Ok(done(events.collect::<Vec<_>>()))
@@ -39,7 +42,7 @@ impl Catalog {
 
     /// Whether `admit` would be carried out; says why not.
     pub fn check_admission(&self, admit: &AdmitWorkload) -> Result<(), Refusal> {
-        self.own()?;
+        self.require_facts()?;
         let unknown = || Refusal::AttestorUnknown { name: admit.attestor.clone() };
         let attestor = self.attestors.get(&admit.attestor).ok_or_else(unknown)?;
         let declared: Vec<ServiceDeclaration> = declarations(admit).collect();
@@ -56,12 +59,15 @@ impl Catalog {
         {
             return Err(Refusal::ServiceNotAdmitted { identity, attestor: name, service: service.clone() });
         }
-        let known = self.by_identity.get(&identity);
-        let new =
-            admit.services.iter().filter(|name| known.is_none_or(|known| !known.contains_key(*name))).count();
+        let existing = self.by_identity.get(&identity);
+        let new = admit
+            .services
+            .iter()
+            .filter(|name| existing.is_none_or(|existing| !existing.contains_key(*name)))
+            .count();
         if new > 0 {
             // nobody who is vouched for fills the registry with names
-            Bound::IdentityServices.check(known.map_or(0, PersistentMap::len) + new)?;
+            CatalogLimit::IdentityServices.check(existing.map_or(0, PersistentMap::len) + new)?;
         }
         match self.revoked.get(&RevokedSubject::Identity(identity.clone())) {
             Some(revoked) if admit.issued_at <= revoked.revocation.issued_before => {

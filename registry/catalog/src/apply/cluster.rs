@@ -1,23 +1,27 @@
 //! The cluster's facts and its gateways.
 
-use crate::bound::{MAX_REMOVED, check_gateway, check_locality, check_roots, check_sealed};
-use crate::catalog::{Context, Effect, done};
+use crate::catalog::{CommandContext, CommandEffect, done};
+use crate::limits::{MAX_REMOVED, check_gateway, check_locality, check_roots, check_sealed};
 use crate::{
-    Bound, CaState, Catalog, ClusterState, DrainGateway, Event, InitCluster, NameGateway, Refusal,
-    RemoveGateway,
+    CaState, Catalog, CatalogEvent, CatalogLimit, ClusterState, DrainGateway, InitCluster, NameGateway,
+    Refusal, RemoveGateway,
 };
 use causeway_model::{ClusterFacts, GatewayFacts, GatewayRole, NodeId, RevokedSubject, SpiffeId};
 use std::collections::BTreeSet;
 
 impl Catalog {
     /// The cluster's facts, or the refusal that there are none.
-    pub(crate) fn own(&self) -> Result<&ClusterFacts, Refusal> {
+    pub(crate) fn require_facts(&self) -> Result<&ClusterFacts, Refusal> {
         self.cluster.as_ref().map(|cluster| &cluster.facts).ok_or(Refusal::NotInitialised)
     }
 
-    pub(crate) fn init_cluster(&mut self, context: Context<'_>, c: &InitCluster) -> Result<Effect, Refusal> {
-        if let Ok(own) = self.own() {
-            return Err(Refusal::AlreadyInitialised { cluster: own.name.clone() });
+    pub(crate) fn init_cluster(
+        &mut self,
+        context: CommandContext<'_>,
+        c: &InitCluster,
+    ) -> Result<CommandEffect, Refusal> {
+        if let Ok(require_facts) = self.require_facts() {
+            return Err(Refusal::AlreadyInitialised { cluster: require_facts.name.clone() });
         }
         let roots = vec![c.root_der.clone()];
         check_locality(&c.facts.locality)?;
@@ -49,54 +53,54 @@ impl Catalog {
             created_at: context.at,
         });
         self.gateways.insert(c.gateway.node, c.gateway.clone());
-        self.own_trust_changes(context.revision);
-        Ok(done([Event::ClusterChanged, Event::GatewaysChanged, Event::KeysChanged]))
+        self.mark_own_trust_changed(context.revision);
+        Ok(done([CatalogEvent::ClusterChanged, CatalogEvent::GatewaysChanged, CatalogEvent::KeysChanged]))
     }
 
-    pub(crate) fn add_gateway(&mut self, facts: &GatewayFacts) -> Result<Effect, Refusal> {
-        self.own()?;
+    pub(crate) fn add_gateway(&mut self, facts: &GatewayFacts) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         check_gateway(facts)?;
         self.check_not_removed(facts.node)?;
         match self.gateways.get(&facts.node) {
-            Some(known) if known == facts => return Ok(done([])),
+            Some(existing) if existing == facts => return Ok(done([])),
             Some(_) => return Err(Refusal::GatewayExists { node: facts.node }),
-            None => Bound::Gateways.check(self.gateways.len() + 1)?,
+            None => CatalogLimit::Gateways.check(self.gateways.len() + 1)?,
         }
         self.gateways.insert(facts.node, facts.clone());
-        Ok(done([Event::GatewaysChanged]))
+        Ok(done([CatalogEvent::GatewaysChanged]))
     }
 
-    pub(crate) fn update_gateway(&mut self, facts: &GatewayFacts) -> Result<Effect, Refusal> {
-        self.own()?;
+    pub(crate) fn update_gateway(&mut self, facts: &GatewayFacts) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         check_gateway(facts)?;
         let node = facts.node;
-        let known = self.gateways.get_mut(&node).ok_or(Refusal::GatewayUnknown { node })?;
-        if known.role != facts.role {
-            return Err(Refusal::GatewayRoleFixed { node, role: known.role, asked: facts.role });
+        let existing = self.gateways.get_mut(&node).ok_or(Refusal::GatewayUnknown { node })?;
+        if existing.role != facts.role {
+            return Err(Refusal::GatewayRoleFixed { node, role: existing.role, asked: facts.role });
         }
-        if known == facts {
+        if existing == facts {
             return Ok(done([]));
         }
-        known.clone_from(facts);
-        Ok(done([Event::GatewaysChanged]))
+        existing.clone_from(facts);
+        Ok(done([CatalogEvent::GatewaysChanged]))
     }
 
-    pub(crate) fn name_gateway(&mut self, c: &NameGateway) -> Result<Effect, Refusal> {
-        self.own()?;
+    pub(crate) fn name_gateway(&mut self, c: &NameGateway) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         let node = c.node;
         if !self.gateways.contains_key(&node) {
             return Err(Refusal::GatewayUnknown { node });
         }
         let changed = self.gateway_names.insert(node, c.name.clone()).as_ref() != Some(&c.name);
-        Ok(done(changed.then_some(Event::GatewaysChanged).into_iter().collect::<Vec<_>>()))
+        Ok(done(changed.then_some(CatalogEvent::GatewaysChanged).into_iter().collect::<Vec<_>>()))
     }
 
     fn check_not_removed(&self, node: NodeId) -> Result<(), Refusal> {
         if self.removed.contains_key(&node) { Err(Refusal::GatewayRemoved { node }) } else { Ok(()) }
     }
 
-    pub(crate) fn drain_gateway(&mut self, c: &DrainGateway) -> Result<Effect, Refusal> {
-        self.own()?;
+    pub(crate) fn drain_gateway(&mut self, c: &DrainGateway) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         let node = c.node;
         if !self.gateways.contains_key(&node) {
             return Err(Refusal::GatewayUnknown { node });
@@ -107,7 +111,7 @@ impl Catalog {
             return Err(Refusal::GatewayLastInUse { node });
         }
         let changed = if c.draining { self.draining.insert(node) } else { self.draining.remove(&node) };
-        Ok(done(changed.then_some(Event::GatewaysChanged).into_iter().collect::<Vec<_>>()))
+        Ok(done(changed.then_some(CatalogEvent::GatewaysChanged).into_iter().collect::<Vec<_>>()))
     }
 
     /// Whether sidecars may turn to that gateway: a forwarder takes none.
@@ -118,20 +122,20 @@ impl Catalog {
 
     pub(crate) fn remove_gateway(
         &mut self,
-        context: Context<'_>,
+        context: CommandContext<'_>,
         c: &RemoveGateway,
-    ) -> Result<Effect, Refusal> {
-        let (trust_domain, node) = (self.own()?.trust_domain.clone(), c.node);
+    ) -> Result<CommandEffect, Refusal> {
+        let (trust_domain, node) = (self.require_facts()?.trust_domain.clone(), c.node);
         self.check_not_removed(node)?;
-        let known = self.gateways.get(&node).ok_or(Refusal::GatewayUnknown { node })?;
+        let existing = self.gateways.get(&node).ok_or(Refusal::GatewayUnknown { node })?;
         let registry = |gateway: &GatewayFacts| gateway.role == GatewayRole::Gateway;
-        if registry(known) && self.gateways.values().filter(|gateway| registry(gateway)).count() == 1 {
+        if registry(existing) && self.gateways.values().filter(|gateway| registry(gateway)).count() == 1 {
             return Err(Refusal::GatewayLast { node });
         }
-        if registry(known) && !self.gateways.keys().any(|other| *other != node && self.is_in_use(*other)) {
+        if registry(existing) && !self.gateways.keys().any(|other| *other != node && self.is_in_use(*other)) {
             return Err(Refusal::GatewayLastInUse { node });
         }
-        let identity = SpiffeId::node(&trust_domain, known.role, node);
+        let identity = SpiffeId::node(&trust_domain, existing.role, node);
         let subjects = BTreeSet::from([RevokedSubject::Identity(identity)]);
         self.check_revocable(context, &subjects, c.revoked_until)?;
         self.gateways.remove(&node);
@@ -142,7 +146,7 @@ impl Catalog {
             oldest.map(|node| self.removed.remove(&node));
         }
         self.removed.insert(node, context.at);
-        let revoked = self.refuse_certificates(context, &subjects, c.revoked_until);
-        Ok(done([vec![Event::GatewaysChanged], revoked].concat()))
+        let revoked = self.add_revocations(context, &subjects, c.revoked_until);
+        Ok(done([vec![CatalogEvent::GatewaysChanged], revoked].concat()))
     }
 }

@@ -1,11 +1,11 @@
 //! Link invites and links.
 
 use super::tokens::check_expiry;
-use crate::bound::{check_gateways, check_locality, check_revoked, check_roots, check_trust};
-use crate::catalog::{Context, Effect, done};
+use crate::catalog::{CommandContext, CommandEffect, done};
+use crate::limits::{check_gateways, check_locality, check_revoked, check_roots, check_trust_size};
 use crate::{
-    Bound, Catalog, CreateInvite, EstablishLink, Event, Invite, InviteId, InviteState, Link, MergeRule,
-    Outcome, PauseLink, Refusal, SetLinkPolicy, StalePolicy, UpdateLinkPeer,
+    Catalog, CatalogEvent, CatalogLimit, CommandOutcome, CreateInvite, EstablishLink, InviteId, InviteRecord,
+    InviteState, LinkRecord, MergeRule, PauseLink, Refusal, SetLinkPolicy, StalePolicy, UpdateLinkPeer,
 };
 use causeway_model::{ClusterFacts, ClusterName, GatewayFacts, NodeId, Revision};
 use std::collections::BTreeMap;
@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 impl Catalog {
     pub(crate) fn create_invite(
         &mut self,
-        context: Context<'_>,
+        context: CommandContext<'_>,
         c: &CreateInvite,
-    ) -> Result<Effect, Refusal> {
-        let own = self.own()?;
+    ) -> Result<CommandEffect, Refusal> {
+        let own = self.require_facts()?;
         if self.invites.contains_key(&c.id) {
             return Err(Refusal::InviteExists { id: c.id });
         }
@@ -28,12 +28,12 @@ impl Catalog {
                 "invite a cluster other than this one",
             ));
         }
-        if self.invites.len() >= Bound::Invites.limit() {
+        if self.invites.len() >= CatalogLimit::Invites.limit() {
             self.invites.retain(|_, invite| invite.check(context.at).is_ok());
         }
-        Bound::Invites.check(self.invites.len() + 1)?;
-        self.purge_after(c.expires_at);
-        let invite = Invite {
+        CatalogLimit::Invites.check(self.invites.len() + 1)?;
+        self.schedule_purge(c.expires_at);
+        let invite = InviteRecord {
             id: c.id,
             verifier: c.verifier,
             for_cluster: c.for_cluster.clone(),
@@ -43,56 +43,56 @@ impl Catalog {
             created_by: context.by.to_owned(),
         };
         self.invites.insert(c.id, invite);
-        Ok(done([Event::TokensChanged]))
+        Ok(done([CatalogEvent::TokensChanged]))
     }
 
-    pub(crate) fn revoke_invite(&mut self, id: InviteId) -> Result<Effect, Refusal> {
-        self.own()?;
+    pub(crate) fn revoke_invite(&mut self, id: InviteId) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         let invite = self.invites.get_mut(&id).ok_or(Refusal::InviteUnknown { id })?;
         match invite.state {
             InviteState::Used => Err(Refusal::InviteUsed { id }),
             InviteState::Revoked => Ok(done([])),
             InviteState::Open => {
                 invite.state = InviteState::Revoked;
-                Ok(done([Event::TokensChanged]))
+                Ok(done([CatalogEvent::TokensChanged]))
             }
         }
     }
 
     pub(crate) fn establish_link(
         &mut self,
-        context: Context<'_>,
+        context: CommandContext<'_>,
         c: &EstablishLink,
-    ) -> Result<Effect, Refusal> {
-        self.own()?;
+    ) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         if let Some(id) = c.invite {
             let invite = self.invites.get(&id).ok_or(Refusal::InviteUnknown { id })?;
             invite.check_for(&c.peer.name, context.at)?;
         }
         check_locality(&c.peer.locality)?;
         check_roots(&c.roots)?;
-        check_trust(&c.peer.trust_domain, &c.roots, [])?;
+        check_trust_size(&c.peer.trust_domain, &c.roots, [])?;
         check_gateways(&c.gateways)?;
         if let MergeRule::Only(namespaces) = &c.merge_namespaces {
-            Bound::MergeNamespaces.check(namespaces.len())?;
+            CatalogLimit::MergeNamespaces.check(namespaces.len())?;
         }
-        self.check_clash(&c.peer)?;
+        self.check_peer_conflict(&c.peer)?;
         let replaced = self.links.contains_key(&c.peer.name);
-        Bound::Links.check(self.links.len() + usize::from(!replaced))?;
+        CatalogLimit::Links.check(self.links.len() + usize::from(!replaced))?;
 
-        let mut events = vec![Event::LinkChanged(c.peer.name.clone())];
+        let mut events = vec![CatalogEvent::LinkChanged(c.peer.name.clone())];
         if let Some(invite) = c.invite.and_then(|id| self.invites.get_mut(&id)) {
             invite.state = InviteState::Used;
-            events.push(Event::TokensChanged);
+            events.push(CatalogEvent::TokensChanged);
         }
         self.links.insert(c.peer.name.clone(), new_link(context, c));
         self.trust_changed = context.revision;
-        Ok((Outcome::Link { replaced }, events))
+        Ok((CommandOutcome::Link { replaced }, events))
     }
 
     /// Refuses a peer whose trust domain, id or name is that of this cluster or of another linked one.
-    fn check_clash(&self, peer: &ClusterFacts) -> Result<(), Refusal> {
-        let own = self.own()?;
+    fn check_peer_conflict(&self, peer: &ClusterFacts) -> Result<(), Refusal> {
+        let own = self.require_facts()?;
         let same =
             |o: &ClusterFacts| o.name == peer.name && o.id == peer.id && o.trust_domain == peer.trust_domain;
         let linked = self.links.values().map(|link| &link.peer).filter(|other| !same(other));
@@ -117,10 +117,10 @@ impl Catalog {
 
     pub(crate) fn update_link_peer(
         &mut self,
-        context: Context<'_>,
+        context: CommandContext<'_>,
         c: &UpdateLinkPeer,
-    ) -> Result<Effect, Refusal> {
-        self.own()?;
+    ) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         let unknown = || Refusal::LinkUnknown { cluster: c.cluster.clone() };
         let link = self.links.get_mut(&c.cluster).ok_or_else(unknown)?;
         if c.peer_revision <= link.peer_revision {
@@ -130,7 +130,7 @@ impl Catalog {
         check_roots(&c.roots)?;
         check_gateways(&c.gateways)?;
         check_revoked(&c.revoked)?;
-        check_trust(&link.peer.trust_domain, &c.roots, &c.revoked)?;
+        check_trust_size(&link.peer.trust_domain, &c.roots, &c.revoked)?;
         link.peer_revision = c.peer_revision;
         let gateways = by_node(&c.gateways);
         let same = link.roots == c.roots && link.gateways == gateways;
@@ -146,26 +146,30 @@ impl Catalog {
         link.roots.clone_from(&c.roots);
         link.gateways = gateways;
         link.changed = context.revision;
-        Ok(done([Event::LinkChanged(c.cluster.clone())]))
+        Ok(done([CatalogEvent::LinkChanged(c.cluster.clone())]))
     }
 
-    pub(crate) fn pause_link(&mut self, context: Context<'_>, c: &PauseLink) -> Result<Effect, Refusal> {
+    pub(crate) fn pause_link(
+        &mut self,
+        context: CommandContext<'_>,
+        c: &PauseLink,
+    ) -> Result<CommandEffect, Refusal> {
         let link = self.link_mut(&c.cluster)?;
         if link.paused == c.paused {
             return Ok(done([]));
         }
         link.paused = c.paused;
         link.changed = context.revision;
-        Ok(done([Event::LinkChanged(c.cluster.clone())]))
+        Ok(done([CatalogEvent::LinkChanged(c.cluster.clone())]))
     }
 
     pub(crate) fn set_link_policy(
         &mut self,
-        context: Context<'_>,
+        context: CommandContext<'_>,
         c: &SetLinkPolicy,
-    ) -> Result<Effect, Refusal> {
+    ) -> Result<CommandEffect, Refusal> {
         if let MergeRule::Only(namespaces) = &c.merge_namespaces {
-            Bound::MergeNamespaces.check(namespaces.len())?;
+            CatalogLimit::MergeNamespaces.check(namespaces.len())?;
         }
         let link = self.link_mut(&c.cluster)?;
         let same = link.stale == c.stale && link.transit == c.transit;
@@ -175,30 +179,30 @@ impl Catalog {
         link.merge_namespaces.clone_from(&c.merge_namespaces);
         (link.stale, link.transit) = (c.stale, c.transit);
         link.changed = context.revision;
-        Ok(done([Event::LinkChanged(c.cluster.clone())]))
+        Ok(done([CatalogEvent::LinkChanged(c.cluster.clone())]))
     }
 
-    fn link_mut(&mut self, cluster: &ClusterName) -> Result<&mut Link, Refusal> {
-        self.own()?;
+    fn link_mut(&mut self, cluster: &ClusterName) -> Result<&mut LinkRecord, Refusal> {
+        self.require_facts()?;
         self.links.get_mut(cluster).ok_or_else(|| Refusal::LinkUnknown { cluster: cluster.clone() })
     }
 
     pub(crate) fn remove_link(
         &mut self,
-        context: Context<'_>,
+        context: CommandContext<'_>,
         cluster: &ClusterName,
-    ) -> Result<Effect, Refusal> {
-        self.own()?;
+    ) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         if self.links.remove(cluster).is_none() {
             return Err(Refusal::LinkUnknown { cluster: cluster.clone() });
         }
         self.trust_changed = context.revision;
-        Ok(done([Event::LinkRemoved(cluster.clone())]))
+        Ok(done([CatalogEvent::LinkRemoved(cluster.clone())]))
     }
 }
 
-fn new_link(context: Context<'_>, c: &EstablishLink) -> Link {
-    Link {
+fn new_link(context: CommandContext<'_>, c: &EstablishLink) -> LinkRecord {
+    LinkRecord {
         peer: c.peer.clone(),
         roots: c.roots.clone(),
         gateways: by_node(&c.gateways),

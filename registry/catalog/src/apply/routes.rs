@@ -1,7 +1,7 @@
 //! Routes.
 
-use crate::catalog::{Effect, done};
-use crate::{Bound, Catalog, Event, Refusal, RemoveRoute, RouteRecord, SetRoute};
+use crate::catalog::{CommandEffect, done};
+use crate::{Catalog, CatalogEvent, CatalogLimit, Refusal, RemoveRoute, RouteRecord, SetRoute};
 use causeway_model::{Label, Route, RouteName, ServiceName};
 use std::collections::BTreeSet;
 
@@ -23,43 +23,43 @@ fn audiences<'a>(route: &'a Route, service: &ServiceName) -> BTreeSet<Option<&'a
 }
 
 impl Catalog {
-    pub(crate) fn set_route(&mut self, c: &SetRoute) -> Result<Effect, Refusal> {
-        self.own()?;
-        let known = self.routes.get(&c.name);
-        if known.is_some_and(|known| known.route == c.route) {
+    pub(crate) fn set_route(&mut self, c: &SetRoute) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
+        let existing = self.routes.get(&c.name);
+        if existing.is_some_and(|existing| existing.route == c.route) {
             return Ok(done([]));
         }
-        if known.is_none() {
-            Bound::Routes.check(self.routes.len() + 1)?;
+        if existing.is_none() {
+            CatalogLimit::Routes.check(self.routes.len() + 1)?;
         }
-        let created = known.map_or(self.revision, |known| known.created);
+        let created = existing.map_or(self.revision, |existing| existing.created);
         for parent in parents(&c.route) {
             for audience in audiences(&c.route, parent) {
                 let others = self.routes_of(parent).filter(|(name, _)| **name != c.name);
                 let others = others.filter(|(_, other)| audiences(&other.route, parent).contains(&audience));
-                Bound::ServiceRoutes.check(others.count() + 1)?;
+                CatalogLimit::ServiceRoutes.check(others.count() + 1)?;
             }
         }
-        self.forget_parents(&c.name);
+        self.unindex_route(&c.name);
         for parent in parents(&c.route) {
             self.by_parent.update(parent, BTreeSet::new, |names| names.insert(c.name.clone()));
         }
         self.routes.insert(c.name.clone(), RouteRecord { created, route: c.route.clone() });
-        Ok(done([Event::RouteChanged(c.name.clone())]))
+        Ok(done([CatalogEvent::RouteChanged(c.name.clone())]))
     }
 
-    pub(crate) fn remove_route(&mut self, c: &RemoveRoute) -> Result<Effect, Refusal> {
-        self.own()?;
+    pub(crate) fn remove_route(&mut self, c: &RemoveRoute) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         if !self.routes.contains_key(&c.name) {
             return Err(Refusal::RouteUnknown { name: c.name.clone() });
         }
-        self.forget_parents(&c.name);
+        self.unindex_route(&c.name);
         self.routes.remove(&c.name);
-        Ok(done([Event::RouteChanged(c.name.clone())]))
+        Ok(done([CatalogEvent::RouteChanged(c.name.clone())]))
     }
 
-    fn forget_parents(&mut self, name: &RouteName) {
-        let Some(route) = self.routes.get(name).map(|known| known.route.clone()) else { return };
+    fn unindex_route(&mut self, name: &RouteName) {
+        let Some(route) = self.routes.get(name).map(|existing| existing.route.clone()) else { return };
         for parent in parents(&route) {
             if let Some(names) = self.by_parent.get_mut(parent) {
                 names.remove(name);

@@ -1,8 +1,11 @@
 //! Services: their ports and who may serve them.
 
-use crate::catalog::{Context, Effect, done};
-use crate::persistent::PersistentMap;
-use crate::{Bound, Catalog, DeclarePorts, DefineService, Event, Refusal, Service, ServiceDeclaration};
+use crate::catalog::{CommandContext, CommandEffect, done};
+use crate::persistent_map::PersistentMap;
+use crate::{
+    Catalog, CatalogEvent, CatalogLimit, DeclarePorts, DefineService, Refusal, ServiceDeclaration,
+    ServiceRecord,
+};
 use causeway_model::{PortSet, ServiceName, SpiffeId};
 use std::collections::BTreeSet;
 
@@ -18,16 +21,16 @@ impl Catalog {
             check_ports(service, &declaration.ports)?;
         }
         let new = usize::from(!service.identities.contains(identity));
-        Bound::Identities.check(service.identities.len() + new)
+        CatalogLimit::Identities.check(service.identities.len() + new)
     }
 
     /// Lets `identity` serve a service, which comes into being if it does not exist. The declaration was checked.
     pub(crate) fn grant(
         &mut self,
-        context: Context<'_>,
+        context: CommandContext<'_>,
         identity: &SpiffeId,
         declaration: &ServiceDeclaration,
-    ) -> Option<Event> {
+    ) -> Option<CatalogEvent> {
         let name = &declaration.name;
         let mut changed = !self.services.contains_key(name);
         self.services.update(
@@ -45,15 +48,15 @@ impl Catalog {
             },
         );
         self.by_identity.update(identity, PersistentMap::default, |served| served.insert(name.clone(), ()));
-        changed.then(|| Event::ServiceChanged(name.clone()))
+        changed.then(|| CatalogEvent::ServiceChanged(name.clone()))
     }
 
     pub(crate) fn declare_ports(
         &mut self,
-        context: Context<'_>,
+        context: CommandContext<'_>,
         c: &DeclarePorts,
-    ) -> Result<Effect, Refusal> {
-        self.own()?;
+    ) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         let unknown = || Refusal::ServiceUnknown { service: c.service.clone() };
         let service = self.services.get_mut(&c.service).ok_or_else(unknown)?;
         if c.ports.is_empty() {
@@ -65,18 +68,18 @@ impl Catalog {
         }
         service.ports.clone_from(&c.ports);
         service.changed = context.revision;
-        Ok(done([Event::ServiceChanged(c.service.clone())]))
+        Ok(done([CatalogEvent::ServiceChanged(c.service.clone())]))
     }
 
     pub(crate) fn define_service(
         &mut self,
-        context: Context<'_>,
+        context: CommandContext<'_>,
         c: &DefineService,
-    ) -> Result<Effect, Refusal> {
-        self.own()?;
+    ) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         let name = &c.service;
         let is_new = !self.services.contains_key(name);
-        Bound::Services.check(self.services.len() + usize::from(is_new))?;
+        CatalogLimit::Services.check(self.services.len() + usize::from(is_new))?;
         if self.services.get(name).is_some_and(|service| service.ports == c.ports) {
             return Ok(done([]));
         }
@@ -88,11 +91,11 @@ impl Catalog {
                 service.changed = context.revision;
             },
         );
-        Ok(done([Event::ServiceChanged(name.clone())]))
+        Ok(done([CatalogEvent::ServiceChanged(name.clone())]))
     }
 
-    pub(crate) fn remove_service(&mut self, name: &ServiceName) -> Result<Effect, Refusal> {
-        self.own()?;
+    pub(crate) fn remove_service(&mut self, name: &ServiceName) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         if self.exports.contains_key(name) {
             return Err(Refusal::ServiceExported { service: name.clone() });
         }
@@ -107,13 +110,13 @@ impl Catalog {
                 }
             }
         }
-        Ok(done([Event::ServiceRemoved(name.clone())]))
+        Ok(done([CatalogEvent::ServiceRemoved(name.clone())]))
     }
 }
 
 /// A service without ports that nobody may serve.
-fn new_service(context: Context<'_>, name: &ServiceName) -> Service {
-    Service {
+fn new_service(context: CommandContext<'_>, name: &ServiceName) -> ServiceRecord {
+    ServiceRecord {
         name: name.clone(),
         ports: PortSet::default(),
         identities: BTreeSet::new(),
@@ -122,7 +125,7 @@ fn new_service(context: Context<'_>, name: &ServiceName) -> Service {
 }
 
 /// Refuses ports that differ from those that the service has.
-fn check_ports(service: &Service, asked: &PortSet) -> Result<(), Refusal> {
+fn check_ports(service: &ServiceRecord, asked: &PortSet) -> Result<(), Refusal> {
     if service.ports.is_empty() || service.ports == *asked {
         return Ok(());
     }

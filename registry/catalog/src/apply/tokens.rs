@@ -1,17 +1,21 @@
 //! Join tokens.
 
-use crate::bound::MAX_LAST_USES;
-use crate::catalog::{Context, Effect, done};
+use crate::catalog::{CommandContext, CommandEffect, done};
+use crate::limits::MAX_LAST_USES;
 use crate::{
-    Bound, Catalog, CreateToken, Event, Outcome, Refusal, ServiceDeclaration, Token, TokenId, TokenKind,
-    UseToken,
+    Catalog, CatalogEvent, CatalogLimit, CommandOutcome, CreateToken, Refusal, ServiceDeclaration, TokenId,
+    TokenKind, TokenRecord, UseToken,
 };
 use causeway_model::{SpiffeId, SpiffeRole};
 use std::collections::BTreeSet;
 
 impl Catalog {
-    pub(crate) fn create_token(&mut self, context: Context<'_>, c: &CreateToken) -> Result<Effect, Refusal> {
-        self.own()?;
+    pub(crate) fn create_token(
+        &mut self,
+        context: CommandContext<'_>,
+        c: &CreateToken,
+    ) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         if self.tokens.contains_key(&c.id) {
             return Err(Refusal::TokenExists { id: c.id });
         }
@@ -22,19 +26,19 @@ impl Catalog {
         if let TokenKind::Workload { identity, services } = &c.kind {
             self.check_grant(identity, services)?;
         }
-        self.make_room_for_token(context.at)?;
+        self.ensure_token_capacity(context.at)?;
 
-        let mut events = vec![Event::TokensChanged];
+        let mut events = vec![CatalogEvent::TokensChanged];
         if let TokenKind::Workload { identity, services } = &c.kind {
             for declaration in services {
                 events.extend(self.grant(context, identity, declaration));
             }
         }
-        self.purge_after(c.expires_at);
+        self.schedule_purge(c.expires_at);
         // another token may have had its number, and was purged
         self.last_uses.retain(|(id, _)| *id != c.id);
         self.tokens.insert(c.id, new_token(context, c));
-        Ok((Outcome::Done, events))
+        Ok((CommandOutcome::Done, events))
     }
 
     /// Refuses an identity that is not ours to give to a workload, or services that cannot be declared for it.
@@ -43,14 +47,14 @@ impl Catalog {
         identity: &SpiffeId,
         services: &[ServiceDeclaration],
     ) -> Result<(), Refusal> {
-        let own = &self.own()?.trust_domain;
+        let own = &self.require_facts()?.trust_domain;
         if identity.trust_domain() != own {
             return Err(Refusal::IdentityForeign { identity: identity.clone(), own: own.clone() });
         }
         if !matches!(identity.role(), SpiffeRole::Workload { .. }) {
             return Err(Refusal::IdentityNotAWorkload { identity: identity.clone() });
         }
-        Bound::TokenServices.check(services.len())?;
+        CatalogLimit::TokenServices.check(services.len())?;
         let mut names = BTreeSet::new();
         for declaration in services {
             if !names.insert(&declaration.name) {
@@ -60,25 +64,29 @@ impl Catalog {
             self.check_declaration(identity, declaration)?;
         }
         let new = names.iter().filter(|name| !self.services.contains_key(**name)).count();
-        Bound::Services.check(self.services.len() + new)
+        CatalogLimit::Services.check(self.services.len() + new)
     }
 
     /// Refuses another token when there are too many, after giving up those that cannot be used any more.
-    fn make_room_for_token(&mut self, at: u64) -> Result<(), Refusal> {
-        if self.tokens.len() >= Bound::Tokens.limit() {
+    fn ensure_token_capacity(&mut self, at: u64) -> Result<(), Refusal> {
+        if self.tokens.len() >= CatalogLimit::Tokens.limit() {
             self.tokens.retain(|_, token| token.check(at).is_ok());
         }
-        Bound::Tokens.check(self.tokens.len() + 1)
+        CatalogLimit::Tokens.check(self.tokens.len() + 1)
     }
 
-    pub(crate) fn use_token(&mut self, context: Context<'_>, c: &UseToken) -> Result<Effect, Refusal> {
-        self.own()?;
+    pub(crate) fn use_token(
+        &mut self,
+        context: CommandContext<'_>,
+        c: &UseToken,
+    ) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         let used = self.used_by(c.id, c.user);
         let token = self.tokens.get_mut(&c.id).ok_or(Refusal::TokenUnknown { id: c.id })?;
         if used {
             // the answer was lost, and the same user asks again
-            token.check_again(c.user, context.at)?;
-            return Ok((Outcome::Token { kind: token.kind.clone() }, Vec::new()));
+            token.check_retry(c.user, context.at)?;
+            return Ok((CommandOutcome::Token { kind: token.kind.clone() }, Vec::new()));
         }
         token.check_for(c.user, context.at)?;
         token.uses_left = token.uses_left.saturating_sub(1);
@@ -86,17 +94,17 @@ impl Catalog {
             self.last_uses.pop_front();
         }
         self.last_uses.push_back((c.id, c.user));
-        Ok((Outcome::Token { kind: token.kind.clone() }, vec![Event::TokensChanged]))
+        Ok((CommandOutcome::Token { kind: token.kind.clone() }, vec![CatalogEvent::TokensChanged]))
     }
 
-    pub(crate) fn revoke_token(&mut self, id: TokenId) -> Result<Effect, Refusal> {
-        self.own()?;
+    pub(crate) fn revoke_token(&mut self, id: TokenId) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         let token = self.tokens.get_mut(&id).ok_or(Refusal::TokenUnknown { id })?;
         if token.revoked {
             return Ok(done([]));
         }
         token.revoked = true;
-        Ok(done([Event::TokensChanged]))
+        Ok(done([CatalogEvent::TokensChanged]))
     }
 }
 
@@ -109,8 +117,8 @@ pub(crate) fn check_expiry(what: &str, expires_at: u64, at: u64) -> Result<(), R
     Err(Refusal::invalid(what, &value, &format!("name a time after now, which is unix time {at}")))
 }
 
-fn new_token(context: Context<'_>, c: &CreateToken) -> Token {
-    Token {
+fn new_token(context: CommandContext<'_>, c: &CreateToken) -> TokenRecord {
+    TokenRecord {
         id: c.id,
         verifier: c.verifier,
         kind: c.kind.clone(),

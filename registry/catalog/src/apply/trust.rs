@@ -1,17 +1,21 @@
 //! The rotation of the certificate authority, and revocations.
 
 use super::tokens::check_expiry;
-use crate::bound::{GATEWAY_REVOCATIONS, check_chain, check_own_trust, check_roots, check_sealed};
-use crate::catalog::{Context, Effect, done};
+use crate::catalog::{CommandContext, CommandEffect, done};
+use crate::limits::{GATEWAY_REVOCATIONS, check_chain, check_own_trust_size, check_roots, check_sealed};
 use crate::{
-    ActivateRoot, Bound, Catalog, ConfirmRoots, DropRoot, Event, Refusal, Reinstate, Revoke, Revoked,
-    StageRoot, StagedCa, Token, TokenKind,
+    ActivateRoot, Catalog, CatalogEvent, CatalogLimit, ConfirmRoots, DropRoot, Refusal, Reinstate,
+    RevocationRecord, Revoke, StageRoot, StagedCa, TokenKind, TokenRecord,
 };
 use causeway_model::{Revocation, RevokedSubject, SpiffeRole};
 use std::collections::BTreeSet;
 
 impl Catalog {
-    pub(crate) fn stage_root(&mut self, context: Context<'_>, c: &StageRoot) -> Result<Effect, Refusal> {
+    pub(crate) fn stage_root(
+        &mut self,
+        context: CommandContext<'_>,
+        c: &StageRoot,
+    ) -> Result<CommandEffect, Refusal> {
         let revoked = self.revoked.values().map(|revoked| &revoked.revocation);
         let cluster = self.cluster.as_mut().ok_or(Refusal::NotInitialised)?;
         let (own, ca) = (&cluster.facts.trust_domain, &mut cluster.ca);
@@ -26,7 +30,7 @@ impl Catalog {
             roots.push(c.root_der.clone());
         }
         check_roots(&roots)?;
-        check_own_trust(own, &roots, revoked, false)?;
+        check_own_trust_size(own, &roots, revoked, false)?;
         ca.roots = roots;
         ca.roots_changed = context.revision;
         ca.staged = Some(StagedCa {
@@ -36,15 +40,15 @@ impl Catalog {
             at: context.at,
         });
         ca.keep_secs = c.keep_secs;
-        self.own_trust_changes(context.revision);
-        Ok(done([Event::ClusterChanged]))
+        self.mark_own_trust_changed(context.revision);
+        Ok(done([CatalogEvent::ClusterChanged]))
     }
 
     pub(crate) fn activate_root(
         &mut self,
-        context: Context<'_>,
+        context: CommandContext<'_>,
         c: &ActivateRoot,
-    ) -> Result<Effect, Refusal> {
+    ) -> Result<CommandEffect, Refusal> {
         let ca = &mut self.cluster.as_mut().ok_or(Refusal::NotInitialised)?.ca;
         let staged = ca.staged.take_if(|staged| staged.root_der == c.root_der);
         let staged = staged.ok_or(Refusal::RootNotStaged)?;
@@ -59,26 +63,30 @@ impl Catalog {
         ca.sealed_key = staged.sealed_key;
         ca.activated_at = context.at;
         ca.activated = context.revision;
-        Ok(done([Event::ClusterChanged]))
+        Ok(done([CatalogEvent::ClusterChanged]))
     }
 
-    pub(crate) fn drop_root(&mut self, context: Context<'_>, c: &DropRoot) -> Result<Effect, Refusal> {
+    pub(crate) fn drop_root(
+        &mut self,
+        context: CommandContext<'_>,
+        c: &DropRoot,
+    ) -> Result<CommandEffect, Refusal> {
         let ca = &mut self.cluster.as_mut().ok_or(Refusal::NotInitialised)?.ca;
         let index = ca.roots.iter().position(|root| *root == c.root_der).ok_or(Refusal::RootUnknown)?;
         let staged = ca.staged.take_if(|staged| staged.root_der == c.root_der).is_some();
         if index == ca.active_root {
             // a new signer below the same root was announced: that is what ends
-            return if staged { Ok(done([Event::ClusterChanged])) } else { Err(Refusal::RootActive) };
+            return if staged { Ok(done([CatalogEvent::ClusterChanged])) } else { Err(Refusal::RootActive) };
         }
         ca.roots.remove(index);
         ca.active_root -= usize::from(index < ca.active_root);
         ca.roots_changed = context.revision;
-        self.own_trust_changes(context.revision);
-        Ok(done([Event::ClusterChanged]))
+        self.mark_own_trust_changed(context.revision);
+        Ok(done([CatalogEvent::ClusterChanged]))
     }
 
-    pub(crate) fn confirm_roots(&mut self, c: &ConfirmRoots) -> Result<Effect, Refusal> {
-        self.own()?;
+    pub(crate) fn confirm_roots(&mut self, c: &ConfirmRoots) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         let unknown = || Refusal::LinkUnknown { cluster: c.cluster.clone() };
         let have = self.revision;
         let link = self.links.get_mut(&c.cluster).ok_or_else(unknown)?;
@@ -93,11 +101,15 @@ impl Catalog {
             return Ok(done([]));
         }
         link.confirmed = c.revision;
-        Ok(done([Event::LinkChanged(c.cluster.clone())]))
+        Ok(done([CatalogEvent::LinkChanged(c.cluster.clone())]))
     }
 
-    pub(crate) fn revoke(&mut self, context: Context<'_>, c: &Revoke) -> Result<Effect, Refusal> {
-        let own = self.own()?.trust_domain.clone();
+    pub(crate) fn revoke(
+        &mut self,
+        context: CommandContext<'_>,
+        c: &Revoke,
+    ) -> Result<CommandEffect, Refusal> {
+        let own = self.require_facts()?.trust_domain.clone();
         for subject in &c.subjects {
             if let RevokedSubject::Identity(identity) = subject
                 && *identity.trust_domain() != own
@@ -113,13 +125,13 @@ impl Catalog {
             ));
         }
         self.check_revocable(context, &c.subjects, c.ends_at)?;
-        Ok(done(self.refuse_certificates(context, &c.subjects, c.ends_at)))
+        Ok(done(self.add_revocations(context, &c.subjects, c.ends_at)))
     }
 
     /// Refuses a revocation that is over already, or for which there is no room.
     pub(crate) fn check_revocable(
         &self,
-        context: Context<'_>,
+        context: CommandContext<'_>,
         subjects: &BTreeSet<RevokedSubject>,
         ends_at: u64,
     ) -> Result<(), Refusal> {
@@ -133,46 +145,50 @@ impl Catalog {
         }
         let reserved = new.iter().all(|revocation| is_gateway(&revocation.subject));
         let kept = if reserved { 0 } else { GATEWAY_REVOCATIONS };
-        Bound::Revocations.check(self.revoked.len() + new.len() + kept)?;
+        CatalogLimit::Revocations.check(self.revoked.len() + new.len() + kept)?;
         let known = self.revoked.values().map(|revoked| &revoked.revocation);
-        check_own_trust(&cluster.facts.trust_domain, &cluster.ca.roots, known.chain(&new), reserved)
+        check_own_trust_size(&cluster.facts.trust_domain, &cluster.ca.roots, known.chain(&new), reserved)
     }
 
     /// Refuses all certificates of `subjects` that were issued until now. It was checked.
-    pub(crate) fn refuse_certificates(
+    pub(crate) fn add_revocations(
         &mut self,
-        context: Context<'_>,
+        context: CommandContext<'_>,
         subjects: &BTreeSet<RevokedSubject>,
         ends_at: u64,
-    ) -> Vec<Event> {
-        let mut events = vec![Event::ClusterChanged];
+    ) -> Vec<CatalogEvent> {
+        let mut events = vec![CatalogEvent::ClusterChanged];
         for subject in subjects {
             let revocation = Revocation { subject: subject.clone(), issued_before: context.at };
-            let revoked = Revoked { revocation, ends_at, by: context.by.to_owned() };
+            let revoked = RevocationRecord { revocation, ends_at, by: context.by.to_owned() };
             self.revoked.insert(subject.clone(), revoked);
-            if self.revoke_tokens_of(subject) && !events.contains(&Event::TokensChanged) {
-                events.push(Event::TokensChanged);
+            if self.revoke_tokens_of(subject) && !events.contains(&CatalogEvent::TokensChanged) {
+                events.push(CatalogEvent::TokensChanged);
             }
         }
         self.purge_at = self.purge_at.min(ends_at);
-        self.own_trust_changes(context.revision);
+        self.mark_own_trust_changed(context.revision);
         events
     }
 
     /// Revokes the tokens that would give the identity new certificates. True when there were any.
     fn revoke_tokens_of(&mut self, subject: &RevokedSubject) -> bool {
         let RevokedSubject::Identity(revoked) = subject else { return false };
-        let gives = |token: &Token| matches!(&token.kind, TokenKind::Workload { identity, .. } if identity == revoked);
-        self.tokens.change_where(|token| gives(token) && !token.revoked, |token| token.revoked = true)
+        let gives = |token: &TokenRecord| matches!(&token.kind, TokenKind::Workload { identity, .. } if identity == revoked);
+        self.tokens.update_where(|token| gives(token) && !token.revoked, |token| token.revoked = true)
     }
 
-    pub(crate) fn reinstate(&mut self, context: Context<'_>, c: &Reinstate) -> Result<Effect, Refusal> {
-        self.own()?;
+    pub(crate) fn reinstate(
+        &mut self,
+        context: CommandContext<'_>,
+        c: &Reinstate,
+    ) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         if self.revoked.remove(&c.subject).is_none() {
             return Err(Refusal::NotRevoked { subject: c.subject.clone() });
         }
-        self.own_trust_changes(context.revision);
-        Ok(done([Event::ClusterChanged]))
+        self.mark_own_trust_changed(context.revision);
+        Ok(done([CatalogEvent::ClusterChanged]))
     }
 }
 

@@ -1,21 +1,21 @@
 //! Virtual addresses.
 
-use crate::catalog::Effect;
-use crate::{AllocateVips, Catalog, Event, MAX_VIP_BATCH, Outcome, Refusal};
+use crate::catalog::CommandEffect;
+use crate::{AllocateVips, Catalog, CatalogEvent, CommandOutcome, MAX_VIP_BATCH, Refusal};
 use causeway_model::{Vip, VipName};
 
 impl Catalog {
     /// Unlike other commands this one may be carried out in part: each name has a result of its own.
-    pub(crate) fn allocate_vips(&mut self, c: &AllocateVips) -> Result<Effect, Refusal> {
-        self.own()?;
+    pub(crate) fn allocate_vips(&mut self, c: &AllocateVips) -> Result<CommandEffect, Refusal> {
+        self.require_facts()?;
         if c.names.is_empty() || c.names.len() > MAX_VIP_BATCH {
             let (count, rule) = (c.names.len().to_string(), format!("name 1 to {MAX_VIP_BATCH} at a time"));
             return Err(Refusal::invalid("number of names", &count, &rule));
         }
         let before = self.vips.len();
         let vips = c.names.iter().map(|name| self.allocate_vip(name)).collect();
-        let events = if self.vips.len() > before { vec![Event::VipsAllocated] } else { Vec::new() };
-        Ok((Outcome::Vips { vips }, events))
+        let events = if self.vips.len() > before { vec![CatalogEvent::VipsAllocated] } else { Vec::new() };
+        Ok((CommandOutcome::Vips { vips }, events))
     }
 
     fn allocate_vip(&mut self, name: &VipName) -> Result<Vip, Refusal> {
@@ -23,7 +23,7 @@ impl Catalog {
             return Ok(vip);
         }
         if let Some(cluster) = &name.cluster
-            && *cluster != self.own()?.name
+            && *cluster != self.require_facts()?.name
             && !self.links.contains_key(cluster)
         {
             return Err(Refusal::LinkUnknown { cluster: cluster.clone() });

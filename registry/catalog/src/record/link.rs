@@ -18,7 +18,7 @@ pub enum InviteState {
 
 /// A link invite, live or dead. The dead are kept for a while, so that who uses one is told why it does not work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Invite {
+pub struct InviteRecord {
     /// Its number.
     pub id: InviteId,
     /// What proves its secret.
@@ -35,7 +35,7 @@ pub struct Invite {
     pub created_by: String,
 }
 
-impl Invite {
+impl InviteRecord {
     /// Can it be used at `at`, in seconds since the Unix epoch? Says why not. There is no slack for clocks.
     pub fn check(&self, at: u64) -> Result<(), Refusal> {
         let id = self.id;
@@ -49,7 +49,7 @@ impl Invite {
         }
     }
 
-    /// [`Invite::check`], and that `cluster` may use it.
+    /// [`InviteRecord::check`], and that `cluster` may use it.
     pub fn check_for(&self, cluster: &ClusterName, at: u64) -> Result<(), Refusal> {
         self.check(at)?;
         match &self.for_cluster {
@@ -65,7 +65,7 @@ impl Invite {
 
 /// The agreement with another cluster to carry traffic and share services.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Link {
+pub struct LinkRecord {
     /// What the peer is.
     pub peer: ClusterFacts,
     /// The peer's trust bundle: its root certificates in DER.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 /// A service of this cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Service {
+pub struct ServiceRecord {
     /// Its name.
     pub name: ServiceName,
     /// Its ports; empty when nobody has declared them yet.
@@ -18,16 +18,16 @@ pub struct Service {
     pub changed: Revision,
 }
 
-impl Service {
+impl ServiceRecord {
     /// Whether nothing is known but its name: something was said of it before it exists.
-    pub fn is_mention(&self) -> bool {
+    pub fn is_placeholder(&self) -> bool {
         self.ports.is_empty() && self.identities.is_empty()
     }
 }
 
 /// The export of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Exported {
+pub struct ExportRecord {
     /// The service.
     pub service: ServiceName,
     /// Its opaque name in connection IDs, for as long as it is exported.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// A join token, live or dead. The dead are kept for a while, so that who uses one is told why it does not work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Token {
+pub struct TokenRecord {
     /// Its number.
     pub id: TokenId,
     /// What proves its secret.
@@ -24,7 +24,7 @@ pub struct Token {
     pub created_by: String,
 }
 
-impl Token {
+impl TokenRecord {
     /// Can it be used at `at`, in seconds since the Unix epoch? Says why not. There is no slack for clocks.
     pub fn check(&self, at: u64) -> Result<(), Refusal> {
         let id = self.id;
@@ -37,7 +37,7 @@ impl Token {
         self.check_expired(at)
     }
 
-    /// [`Token::check`], and that the token is for a `user` of this kind.
+    /// [`TokenRecord::check`], and that the token is for a `user` of this kind.
     pub fn check_for(&self, user: TokenUser, at: u64) -> Result<(), Refusal> {
         self.check(at)?;
         self.check_kind(user)
@@ -45,7 +45,7 @@ impl Token {
 
     /// Can a use that was spent on `user` be repeated at `at`, in seconds since the Unix epoch? It can though nothing is left.
     /// Whether one was, [`Catalog::used_by`](crate::Catalog::used_by) tells.
-    pub fn check_again(&self, user: TokenUser, at: u64) -> Result<(), Refusal> {
+    pub fn check_retry(&self, user: TokenUser, at: u64) -> Result<(), Refusal> {
         if self.revoked {
             return Err(Refusal::TokenRevoked { id: self.id });
         }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// A revocation of this cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Revoked {
+pub struct RevocationRecord {
     /// What is refused.
     pub revocation: Revocation,
     /// When it is forgotten, in seconds since the Unix epoch: what it refuses has expired by then.

@@ -15,7 +15,7 @@ fn a_policy_is_found_by_its_services_until_it_is_removed() {
     let mut r = Replica::new();
     let set = |name, target| access(name, target, ENFORCE);
     let (_, events) = r.effect(set("a.ops", "web.shop"));
-    assert_eq!(events, [Event::AccessChanged(parsed("a.ops"))]);
+    assert_eq!(events, [CatalogEvent::AccessChanged(parsed("a.ops"))]);
     assert_eq!(r.effect(set("a.ops", "web.shop")).1, [], "nothing new");
     r.ok(set("b.ops", "*.shop"));
     assert_eq!(
@@ -56,15 +56,19 @@ fn a_change_holds_only_if_nobody_else_changed_the_policy() {
     let mut r = Replica::new();
     let name: PolicyName = parsed("a.ops");
     let change = |was, mode| ChangeIf { was, change: access("a.ops", "web.shop", mode).into() };
-    r.ok(change(Witness::AccessPolicy(None), ENFORCE));
+    r.ok(change(Precondition::AccessPolicy(None), ENFORCE));
     assert_eq!(
-        r.refuse(change(Witness::AccessPolicy(None), AccessMode::DryRun)).reason(),
+        r.refuse(change(Precondition::AccessPolicy(None), AccessMode::DryRun)).reason(),
         "resource-changed"
     );
-    r.ok(change(r.catalog.witness_of_access_policy(&name), AccessMode::DryRun));
+    r.ok(change(r.catalog.access_policy_precondition(&name), AccessMode::DryRun));
     assert_eq!(r.catalog.access_policy(&name).unwrap().mode(), AccessMode::DryRun);
-    let body = CommandBody::from(change(Witness::AccessPolicy(None), ENFORCE));
-    assert_eq!((body.number(), body.needs()), (28, 30), "who does not know the change cannot read it");
+    let body = CommandBody::from(change(Precondition::AccessPolicy(None), ENFORCE));
+    assert_eq!(
+        (body.number(), body.required_number()),
+        (28, 30),
+        "who does not know the change cannot read it"
+    );
 }
 
 #[test]
@@ -80,8 +84,12 @@ fn nobody_is_denied_by_a_claim_in_another_until_every_member_sees_to_it() {
         (set("deny", "realm_access[roles]"), 1003),
     ] {
         let body =
-            CommandBody::from(ChangeIf { was: Witness::AccessPolicy(None), change: set.clone().into() });
-        assert_eq!((CommandBody::from(set).needs(), body.needs()), (needs, needs), "{body:?}");
+            CommandBody::from(ChangeIf { was: Precondition::AccessPolicy(None), change: set.clone().into() });
+        assert_eq!(
+            (CommandBody::from(set).required_number(), body.required_number()),
+            (needs, needs),
+            "{body:?}"
+        );
     }
     assert!(CommandBody::announced().contains(&1003));
 }

@@ -9,7 +9,7 @@ fn a_workload_that_is_vouched_for_may_serve_what_it_said_and_no_more() {
     let mut r = Replica::new();
     r.ok(attestor("oke", "web", &["web.shop", "api.shop"]));
     let (_, events) = r.effect(admit("web", &["web.shop"]));
-    assert_eq!(events, [Event::ServiceChanged(parsed("web.shop"))]);
+    assert_eq!(events, [CatalogEvent::ServiceChanged(parsed("web.shop"))]);
     assert!(r.catalog.may_serve(&identity("web"), &parsed("web.shop")).is_ok());
     assert!(r.catalog.may_serve(&identity("web"), &parsed("api.shop")).is_err());
     // another instance of it changes nothing, and is in the audit
@@ -45,7 +45,7 @@ fn evidence_from_before_a_revocation_does_not_count() {
 #[test]
 fn attestors_are_bounded() {
     let mut r = Replica::new();
-    for n in 0..Bound::Attestors.limit() {
+    for n in 0..CatalogLimit::Attestors.limit() {
         r.ok(attestor(&format!("a{n}"), "web", &[]));
     }
     assert_eq!(r.refuse(attestor("more", "web", &[])).reason(), "limit-reached");

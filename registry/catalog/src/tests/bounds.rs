@@ -4,7 +4,7 @@ use super::fixture::*;
 use crate::*;
 use causeway_model::*;
 
-fn limited(bound: Bound) -> Refusal {
+fn limited(bound: CatalogLimit) -> Refusal {
     Refusal::LimitReached { bound }
 }
 
@@ -22,11 +22,11 @@ fn tokens_are_limited_and_dead_ones_make_room() {
     for n in 0..10_000 {
         r.ok(gateway_token(n));
     }
-    assert_eq!(r.refuse(gateway_token(10_000)), limited(Bound::Tokens));
+    assert_eq!(r.refuse(gateway_token(10_000)), limited(CatalogLimit::Tokens));
     r.ok(RevokeToken { id: token_id(3) });
     r.ok(gateway_token(10_000));
     assert!(r.catalog.token(token_id(3)).is_none());
-    assert_eq!(r.refuse(gateway_token(10_001)), limited(Bound::Tokens));
+    assert_eq!(r.refuse(gateway_token(10_001)), limited(CatalogLimit::Tokens));
 }
 
 #[test]
@@ -36,20 +36,20 @@ fn services_are_limited() {
         r.ok(declares(n, 32));
     }
     assert_eq!(r.catalog.services().len(), 100_000);
-    assert_eq!(r.refuse(declares(9_000, 1)), limited(Bound::Services));
+    assert_eq!(r.refuse(declares(9_000, 1)), limited(CatalogLimit::Services));
     r.ok(RemoveService { name: parsed("s0-0.shop") });
-    assert_eq!(r.refuse(declares(9_000, 2)), limited(Bound::Services));
+    assert_eq!(r.refuse(declares(9_000, 2)), limited(CatalogLimit::Services));
     r.ok(declares(9_000, 1));
 }
 
 #[test]
 fn services_of_a_token_and_identities_of_a_service_are_limited() {
     let mut r = Replica::new();
-    assert_eq!(r.refuse(declares(1, 65)), limited(Bound::TokenServices));
+    assert_eq!(r.refuse(declares(1, 65)), limited(CatalogLimit::TokenServices));
     for n in 0..64 {
         r.ok(token(n, &format!("a{n}"), "web.shop", ""));
     }
-    assert_eq!(r.refuse(token(64, "a64", "web.shop", "")), limited(Bound::Identities));
+    assert_eq!(r.refuse(token(64, "a64", "web.shop", "")), limited(CatalogLimit::Identities));
     r.ok(token(64, "a63", "web.shop", "80"));
 }
 
@@ -59,10 +59,13 @@ fn gateways_are_limited() {
     for node in 2..=256 {
         r.ok(AddGateway { facts: gateway(node) });
     }
-    assert_eq!(r.refuse(AddGateway { facts: gateway(257) }), limited(Bound::Gateways));
+    assert_eq!(r.refuse(AddGateway { facts: gateway(257) }), limited(CatalogLimit::Gateways));
     r.ok(AddGateway { facts: gateway(256) });
     let gateways = (1..=257).map(gateway).collect();
-    assert_eq!(r.refuse(EstablishLink { gateways, ..link(None, facts("phx", 2)) }), limited(Bound::Gateways));
+    assert_eq!(
+        r.refuse(EstablishLink { gateways, ..link(None, facts("phx", 2)) }),
+        limited(CatalogLimit::Gateways)
+    );
 }
 
 #[test]
@@ -71,7 +74,7 @@ fn invites_are_limited_and_dead_ones_make_room() {
     for n in 0..1_000 {
         r.ok(invite(n, None));
     }
-    assert_eq!(r.refuse(invite(1_000, None)), limited(Bound::Invites));
+    assert_eq!(r.refuse(invite(1_000, None)), limited(CatalogLimit::Invites));
     r.ok(link(Some(7), facts("phx", 2)));
     r.ok(invite(1_000, None));
     assert!(r.catalog.invite(invite_id(7)).is_none());
@@ -83,14 +86,14 @@ fn links_and_what_they_bring_are_limited() {
     for n in 2..=1_001 {
         r.ok(link(None, facts(&format!("c{n}"), n)));
     }
-    assert_eq!(r.refuse(link(None, facts("c1002", 1_002))), limited(Bound::Links));
-    assert_eq!(r.ok(link(None, facts("c2", 2))), Outcome::Link { replaced: true });
+    assert_eq!(r.refuse(link(None, facts("c1002", 1_002))), limited(CatalogLimit::Links));
+    assert_eq!(r.ok(link(None, facts("c2", 2))), CommandOutcome::Link { replaced: true });
     let namespaces = (0..1_001).map(|n| parsed(&format!("n{n}"))).collect();
     let merge_namespaces = MergeRule::Only(namespaces);
     let merging = EstablishLink { merge_namespaces, ..link(None, facts("c2", 2)) };
-    assert_eq!(r.refuse(merging), limited(Bound::MergeNamespaces));
+    assert_eq!(r.refuse(merging), limited(CatalogLimit::MergeNamespaces));
     let rooted = UpdateLinkPeer { roots: vec![vec![1]; 17], ..update_peer("c2", 1) };
-    assert_eq!(r.refuse(rooted), limited(Bound::Roots));
+    assert_eq!(r.refuse(rooted), limited(CatalogLimit::Roots));
 }
 
 #[test]
@@ -105,7 +108,7 @@ fn what_one_cluster_says_of_its_trust_is_limited_in_bytes() {
         (0..count).map(one).collect::<Vec<_>>()
     };
     let (roots, each) = (update_peer("phx", 1).roots, revoked(1)[0].encoded_len());
-    let most = (Revocation::MAX_TRUST_BYTES - trust_len(&roots, [])) / each;
+    let most = (Revocation::MAX_TRUST_BYTES - trust_bundle_len(&roots, [])) / each;
     assert!(most < Revocation::MAX_PER_DOMAIN, "{most}");
     let refused = r.refuse(UpdateLinkPeer { revoked: revoked(most + 1), ..update_peer("phx", 1) });
     let text = refused.to_string();
@@ -128,9 +131,9 @@ fn clusters_of_an_export_are_limited() {
     r.ok(token(1, "web", "web.shop", ""));
     let named =
         |range: std::ops::Range<u32>| ExportTo::Clusters(range.map(|n| parsed(&format!("c{n}"))).collect());
-    assert_eq!(r.refuse(export("web.shop", 1, named(0..1_001))), limited(Bound::ExportClusters));
+    assert_eq!(r.refuse(export("web.shop", 1, named(0..1_001))), limited(CatalogLimit::ExportClusters));
     r.ok(export("web.shop", 1, named(0..1_000)));
-    assert_eq!(r.refuse(export("web.shop", 1, named(999..1_001))), limited(Bound::ExportClusters));
+    assert_eq!(r.refuse(export("web.shop", 1, named(999..1_001))), limited(CatalogLimit::ExportClusters));
     r.ok(export("web.shop", 1, named(998..1_000)));
 }
 
@@ -140,11 +143,11 @@ fn epochs_are_limited() {
     for epoch in 2..=4 {
         r.ok(rotate(Some(epoch), Some(epoch)));
     }
-    assert_eq!(r.refuse(rotate(Some(5), None)), limited(Bound::Epochs));
-    assert_eq!(r.refuse(rotate(None, Some(5))), limited(Bound::Epochs));
+    assert_eq!(r.refuse(rotate(Some(5), None)), limited(CatalogLimit::Epochs));
+    assert_eq!(r.refuse(rotate(None, Some(5))), limited(CatalogLimit::Epochs));
     r.ok(drop_keys(&[1, 2], &[]));
     r.ok(rotate(Some(5), None));
-    assert_eq!(r.refuse(rotate(Some(6), Some(6))), limited(Bound::Epochs));
+    assert_eq!(r.refuse(rotate(Some(6), Some(6))), limited(CatalogLimit::Epochs));
 }
 
 #[test]

@@ -26,18 +26,18 @@ impl Replica {
         replica
     }
 
-    pub(super) fn apply(&mut self, body: impl Into<CommandBody>) -> Applied {
+    pub(super) fn apply(&mut self, body: impl Into<CommandBody>) -> AppliedCommand {
         let revision = Revision(self.catalog.revision().0 + 1);
         self.catalog.apply(revision, &Command { at: self.at, by: "test".into(), body: body.into() })
     }
 
     /// Applies a command that must succeed.
-    pub(super) fn ok(&mut self, body: impl Into<CommandBody>) -> Outcome {
+    pub(super) fn ok(&mut self, body: impl Into<CommandBody>) -> CommandOutcome {
         self.effect(body).0
     }
 
     /// Applies a command that must succeed; its answer and events.
-    pub(super) fn effect(&mut self, body: impl Into<CommandBody>) -> (Outcome, Vec<Event>) {
+    pub(super) fn effect(&mut self, body: impl Into<CommandBody>) -> (CommandOutcome, Vec<CatalogEvent>) {
         let applied = self.apply(body);
         let outcome = applied.outcome.unwrap_or_else(|refusal| panic!("refused: {refusal}"));
         let audited = self.catalog.audit().last().filter(|entry| entry.revision == self.catalog.revision());
@@ -241,7 +241,7 @@ pub(super) fn drain(node: u64, draining: bool) -> DrainGateway {
 
 /// An access policy that says `mode` for `target`, and lets nobody.
 pub(super) fn access(name: &str, target: &str, mode: AccessMode) -> SetAccessPolicy {
-    let policy = AccessPolicy::new(parsed(target), mode, List::default()).unwrap();
+    let policy = AccessPolicy::new(parsed(target), mode, AccessList::default()).unwrap();
     SetAccessPolicy { name: parsed(name), policy: policy.into() }
 }
 

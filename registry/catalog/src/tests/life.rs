@@ -9,7 +9,10 @@ use std::collections::BTreeSet;
 fn a_cluster_starts_with_its_facts_keys_and_first_gateway() {
     let mut r = Replica::empty();
     let (_, events) = r.effect(init());
-    assert_eq!(events, [Event::ClusterChanged, Event::GatewaysChanged, Event::KeysChanged]);
+    assert_eq!(
+        events,
+        [CatalogEvent::ClusterChanged, CatalogEvent::GatewaysChanged, CatalogEvent::KeysChanged]
+    );
     let cluster = r.catalog.cluster().unwrap();
     assert_eq!((&cluster.facts, cluster.created_at), (&facts("iad", 1), NOW));
     assert_eq!(cluster.ca.active_root_der(), Some(&[1][..]));
@@ -20,10 +23,10 @@ fn a_cluster_starts_with_its_facts_keys_and_first_gateway() {
 #[test]
 fn gateways_come_change_and_go() {
     let mut r = Replica::new();
-    assert_eq!(r.effect(AddGateway { facts: gateway(2) }).1, [Event::GatewaysChanged]);
+    assert_eq!(r.effect(AddGateway { facts: gateway(2) }).1, [CatalogEvent::GatewaysChanged]);
     assert_eq!(r.effect(AddGateway { facts: gateway(2) }).1, []);
     let moved = GatewayFacts { cluster_addrs: vec![parsed("10.9.9.9:1")], ..gateway(2) };
-    assert_eq!(r.effect(UpdateGateway { facts: moved.clone() }).1, [Event::GatewaysChanged]);
+    assert_eq!(r.effect(UpdateGateway { facts: moved.clone() }).1, [CatalogEvent::GatewaysChanged]);
     assert_eq!(r.effect(UpdateGateway { facts: moved.clone() }).1, []);
     assert_eq!(r.catalog.gateway(NodeId(2)), Some(&moved));
     r.ok(remove_gateway(1));
@@ -36,14 +39,14 @@ fn gateways_come_change_and_go() {
 fn a_token_declares_services_and_who_may_serve_them() {
     let mut r = Replica::new();
     let (_, events) = r.effect(token(1, "web", "web.shop", ""));
-    assert_eq!(events, [Event::TokensChanged, Event::ServiceChanged(parsed("web.shop"))]);
+    assert_eq!(events, [CatalogEvent::TokensChanged, CatalogEvent::ServiceChanged(parsed("web.shop"))]);
     assert!(r.catalog.may_serve(&identity("web"), &parsed("web.shop")).is_ok());
     assert_eq!(
         r.catalog.may_serve(&identity("web"), &parsed("no.shop")).unwrap_err().reason(),
         "service-unknown"
     );
     r.ok(token(2, "web2", "web.shop", "80/http"));
-    assert_eq!(r.effect(token(3, "web2", "web.shop", "80/http")).1, [Event::TokensChanged]);
+    assert_eq!(r.effect(token(3, "web2", "web.shop", "80/http")).1, [CatalogEvent::TokensChanged]);
     let service = r.catalog.service(&parsed("web.shop")).unwrap();
     assert_eq!((service.ports.to_string(), service.changed), ("80/http".into(), Revision(3)));
     assert_eq!(service.identities, [identity("web"), identity("web2")].into());
@@ -59,20 +62,24 @@ fn a_token_declares_services_and_who_may_serve_them() {
 fn a_service_is_defined_before_anybody_may_serve_it_and_its_ports_change() {
     let mut r = Replica::new();
     let name: ServiceName = parsed("web.shop");
-    assert_eq!(r.effect(define("web.shop", "")).1, [Event::ServiceChanged(name.clone())]);
-    assert!(r.catalog.service(&name).unwrap().is_mention());
+    assert_eq!(r.effect(define("web.shop", "")).1, [CatalogEvent::ServiceChanged(name.clone())]);
+    assert!(r.catalog.service(&name).unwrap().is_placeholder());
     r.ok(token(1, "web", "web.shop", "80/http"));
-    assert_eq!(r.effect(define("web.shop", "80/http,81")).1, [Event::ServiceChanged(name.clone())]);
+    assert_eq!(r.effect(define("web.shop", "80/http,81")).1, [CatalogEvent::ServiceChanged(name.clone())]);
     assert_eq!(r.effect(define("web.shop", "80/http,81")).1, []);
     let service = r.catalog.service(&name).unwrap();
     assert_eq!(service.ports.to_string(), "80/http,81/tcp");
     assert_eq!(service.identities, [identity("web")].into());
     assert_eq!(r.refuse(declare("web.shop", "80/http")).reason(), "ports-differ");
     let body = CommandBody::from(ChangeIf {
-        was: Witness::Service(None),
+        was: Precondition::Service(None),
         change: define("web.shop", "22/opaque").into(),
     });
-    assert_eq!((body.number(), body.needs()), (28, 37), "who does not know the change cannot read it");
+    assert_eq!(
+        (body.number(), body.required_number()),
+        (28, 37),
+        "who does not know the change cannot read it"
+    );
 }
 
 #[test]
@@ -81,7 +88,7 @@ fn nobody_joins_with_the_credential_of_an_operator() {
     let kind = TokenKind::Operator { name: parsed("ana"), role: OperatorRole::Admin };
     let credential = CreateToken { kind, ..token(1, "x", "x.x", "") };
     assert_eq!(
-        CommandBody::from(credential.clone()).needs(),
+        CommandBody::from(credential.clone()).required_number(),
         37,
         "who does not know the kind cannot read it"
     );
@@ -99,17 +106,19 @@ fn changes_that_come_together_are_made_until_one_is_refused() {
     let mut r = Replica::new();
     let on = |service: &str, was| ChangeIf { was, change: define(service, "80").into() };
     let changes = vec![
-        on("a.shop", Witness::Service(None)),
-        on("b.shop", Witness::Service(Some(PortSet::default()))),
-        on("c.shop", Witness::Service(None)),
+        on("a.shop", Precondition::Service(None)),
+        on("b.shop", Precondition::Service(Some(PortSet::default()))),
+        on("c.shop", Precondition::Service(None)),
     ];
     let audited = r.catalog.audit().count();
     let all = ChangeAll { changes };
-    assert_eq!(CommandBody::from(all.clone()).needs(), 38);
-    let Applied { outcome, events } = r.apply(all);
-    let Ok(Outcome::Changed { done: 1, refused: Some(refusal) }) = outcome else { panic!("{outcome:?}") };
+    assert_eq!(CommandBody::from(all.clone()).required_number(), 38);
+    let AppliedCommand { outcome, events } = r.apply(all);
+    let Ok(CommandOutcome::Changed { done: 1, refused: Some(refusal) }) = outcome else {
+        panic!("{outcome:?}")
+    };
     assert_eq!(refusal.reason(), "resource-changed");
-    assert_eq!(events, [Event::ServiceChanged(parsed("a.shop"))]);
+    assert_eq!(events, [CatalogEvent::ServiceChanged(parsed("a.shop"))]);
     let there = ["a.shop", "b.shop", "c.shop"].map(|name| r.catalog.service(&parsed(name)).is_some());
     assert_eq!(there, [true, false, false]);
     let audited: Vec<_> = r.catalog.audit().skip(audited).map(|entry| entry.refused.is_some()).collect();
@@ -123,14 +132,14 @@ fn a_token_is_used_up_and_purged_a_while_after_it_expires() {
     let created = token(1, "web", "web.shop", "");
     r.ok(created.clone());
     r.at = NOW + 59;
-    assert_eq!(r.ok(use_token(1)), Outcome::Token { kind: created.kind.clone() });
+    assert_eq!(r.ok(use_token(1)), CommandOutcome::Token { kind: created.kind.clone() });
     assert_eq!(r.catalog.token(token_id(1)).unwrap().uses_left, 1);
     r.at = NOW + 60 + TOMBSTONE_SECS - 1;
     assert_eq!(r.refuse(use_token(1)).reason(), "token-expired");
     r.at += 1;
     let applied = r.apply(use_token(1));
     assert_eq!(applied.outcome.unwrap_err().reason(), "token-unknown");
-    assert_eq!(applied.events, [Event::TokensChanged]);
+    assert_eq!(applied.events, [CatalogEvent::TokensChanged]);
     assert_eq!((r.catalog.tokens().len(), r.catalog.purge_at), (0, u64::MAX));
     r.ok(CreateToken { expires_at: u64::MAX, ..created });
     r.at = u64::MAX - 1;
@@ -143,13 +152,13 @@ fn a_use_that_is_repeated_spends_nothing_more() {
     r.ok(CreateToken { uses: 1, ..token(1, "web", "web.shop", "") });
     let left = |r: &Replica| r.catalog.token(token_id(1)).unwrap().uses_left;
     let (first, events) = r.effect(use_token_by(1, 7));
-    assert_eq!((events, left(&r)), (vec![Event::TokensChanged], 0));
+    assert_eq!((events, left(&r)), (vec![CatalogEvent::TokensChanged], 0));
     let user = |workload| use_token_by(1, workload).user;
     assert!(r.catalog.used_by(token_id(1), user(7)) && !r.catalog.used_by(token_id(1), user(8)));
     assert!(!r.catalog.used_by(token_id(2), user(7)));
     let spent = r.catalog.token(token_id(1)).unwrap();
     assert_eq!(spent.check_for(user(7), NOW).unwrap_err().reason(), "token-used-up");
-    assert_eq!(spent.check_again(user(7), NOW), Ok(()));
+    assert_eq!(spent.check_retry(user(7), NOW), Ok(()));
     assert_eq!(r.effect(use_token_by(1, 7)), (first, vec![]));
     assert_eq!(r.refuse(use_token_by(1, 8)).reason(), "token-used-up");
     // of a token with uses left nothing is spent either
@@ -183,7 +192,7 @@ fn a_purge_and_a_change_of_tokens_are_one_event() {
     r.ok(invite(1, None));
     r.at = NOW + 60 + TOMBSTONE_SECS;
     let (_, events) = r.effect(CreateToken { expires_at: u64::MAX, ..gateway_token(1) });
-    assert_eq!((events, r.catalog.invites().len()), (vec![Event::TokensChanged], 0));
+    assert_eq!((events, r.catalog.invites().len()), (vec![CatalogEvent::TokensChanged], 0));
 }
 
 #[test]
@@ -191,9 +200,9 @@ fn revoking_twice_changes_nothing_more() {
     let mut r = Replica::new();
     r.ok(gateway_token(1));
     r.ok(invite(1, None));
-    assert_eq!(r.effect(RevokeToken { id: token_id(1) }).1, [Event::TokensChanged]);
+    assert_eq!(r.effect(RevokeToken { id: token_id(1) }).1, [CatalogEvent::TokensChanged]);
     assert_eq!(r.effect(RevokeToken { id: token_id(1) }).1, []);
-    assert_eq!(r.effect(RevokeInvite { id: invite_id(1) }).1, [Event::TokensChanged]);
+    assert_eq!(r.effect(RevokeInvite { id: invite_id(1) }).1, [CatalogEvent::TokensChanged]);
     assert_eq!(r.effect(RevokeInvite { id: invite_id(1) }).1, []);
 }
 
@@ -201,7 +210,10 @@ fn revoking_twice_changes_nothing_more() {
 fn ports_are_declared_once() {
     let mut r = Replica::new();
     r.ok(token(1, "web", "web.shop", ""));
-    assert_eq!(r.effect(declare("web.shop", "80/http")).1, [Event::ServiceChanged(parsed("web.shop"))]);
+    assert_eq!(
+        r.effect(declare("web.shop", "80/http")).1,
+        [CatalogEvent::ServiceChanged(parsed("web.shop"))]
+    );
     assert_eq!(r.effect(declare("web.shop", "80/http")).1, []);
     assert_eq!(
         r.refuse(declare("web.shop", "81")),
@@ -214,7 +226,7 @@ fn an_export_keeps_its_handle_and_gathers_clusters() {
     let mut r = Replica::new();
     r.ok(token(1, "web", "web.shop", ""));
     r.ok(link(None, facts("phx", 2)));
-    let answer = |handle, unlinked: &[&str]| Outcome::Exported {
+    let answer = |handle, unlinked: &[&str]| CommandOutcome::Exported {
         handle: ServiceHandle(handle),
         unlinked: unlinked.iter().map(|name| parsed(name)).collect(),
     };
@@ -230,7 +242,7 @@ fn an_export_keeps_its_handle_and_gathers_clusters() {
     r.ok(export("web.shop", 5, clusters(&["phx"])));
     assert_eq!(r.catalog.service_by_handle(ServiceHandle(1)).unwrap().to, clusters(&["phx"]));
     let gone = r.effect(unexport("web.shop", Some(&["phx"]))).1;
-    assert_eq!(gone, [Event::ExportChanged(parsed("web.shop"))]);
+    assert_eq!(gone, [CatalogEvent::ExportChanged(parsed("web.shop"))]);
     assert!(r.catalog.service_by_handle(ServiceHandle(1)).is_none());
     assert_eq!(r.ok(export("web.shop", 6, ExportTo::All)), answer(6, &[]));
     r.ok(unexport("web.shop", None));
@@ -244,15 +256,15 @@ fn a_link_consumes_its_invite_and_is_found_by_name_id_and_domain() {
     r.ok(invite(1, Some("phx")));
     assert_eq!(r.refuse(link(Some(1), facts("lhr", 3))).reason(), "invite-for-another");
     let (outcome, events) = r.effect(link(Some(1), facts("phx", 2)));
-    assert_eq!(outcome, Outcome::Link { replaced: false });
-    assert_eq!(events, [Event::LinkChanged(parsed("phx")), Event::TokensChanged]);
+    assert_eq!(outcome, CommandOutcome::Link { replaced: false });
+    assert_eq!(events, [CatalogEvent::LinkChanged(parsed("phx")), CatalogEvent::TokensChanged]);
     assert_eq!(r.catalog.invite(invite_id(1)).unwrap().state, InviteState::Used);
     let found = r.catalog.link(&parsed("phx"));
     assert!(found.is_some_and(|link| link.gateways.contains_key(&NodeId(5))));
     assert_eq!(r.catalog.link_by_domain(&parsed("phx.mesh")), found);
     assert_eq!(r.catalog.link_by_id(ClusterId::new(2).unwrap()), found);
     assert_eq!(r.catalog.link_by_id(ClusterId::new(1).unwrap()), None);
-    assert_eq!(r.effect(RemoveLink { cluster: parsed("phx") }).1, [Event::LinkRemoved(parsed("phx"))]);
+    assert_eq!(r.effect(RemoveLink { cluster: parsed("phx") }).1, [CatalogEvent::LinkRemoved(parsed("phx"))]);
     assert_eq!(r.catalog.links().len(), 0);
 }
 
@@ -271,7 +283,7 @@ fn a_link_made_again_replaces_the_old_one() {
     r.ok(update_peer("phx", 9));
     r.ok(invite(1, None));
     let again = EstablishLink { key: [4; 32].into(), roots: vec![vec![8]], ..link(Some(1), facts("phx", 2)) };
-    assert_eq!(r.ok(again), Outcome::Link { replaced: true });
+    assert_eq!(r.ok(again), CommandOutcome::Link { replaced: true });
     let found = r.catalog.link(&parsed("phx")).unwrap();
     assert_eq!(
         (found.key, found.peer_revision, found.roots.as_slice()),
@@ -284,7 +296,7 @@ fn a_link_made_again_replaces_the_old_one() {
 fn what_a_peer_says_of_itself_only_grows_newer() {
     let mut r = Replica::new();
     r.ok(link(None, facts("phx", 2)));
-    assert_eq!(r.effect(update_peer("phx", 3)).1, [Event::LinkChanged(parsed("phx"))]);
+    assert_eq!(r.effect(update_peer("phx", 3)).1, [CatalogEvent::LinkChanged(parsed("phx"))]);
     assert_eq!(r.effect(update_peer("phx", 4)).1, []);
     assert_eq!(r.refuse(update_peer("phx", 3)).reason(), "link-peer-stale");
     let found = r.catalog.link(&parsed("phx")).unwrap();
@@ -294,9 +306,9 @@ fn what_a_peer_says_of_itself_only_grows_newer() {
 #[test]
 fn keys_rotate_each_in_its_own_epochs() {
     let mut r = Replica::new();
-    assert_eq!(r.effect(rotate(Some(2), None)).1, [Event::KeysChanged]);
+    assert_eq!(r.effect(rotate(Some(2), None)).1, [CatalogEvent::KeysChanged]);
     assert_eq!(r.refuse(drop_keys(&[1], &[1])).reason(), "epoch-newest");
-    assert_eq!(r.effect(drop_keys(&[1], &[])).1, [Event::KeysChanged]);
+    assert_eq!(r.effect(drop_keys(&[1], &[])).1, [CatalogEvent::KeysChanged]);
     r.ok(rotate(Some(17), Some(16)));
     let cluster = r.catalog.cluster().unwrap();
     assert_eq!(cluster.cid_keys.keys().copied().collect::<Vec<_>>(), [Epoch(2), Epoch(17)]);

@@ -1,7 +1,7 @@
 //! Random sequences of commands: replicas stay equal, refusals change nothing, what is held twice agrees.
 
 use super::fixture::*;
-use crate::persistent::PersistentMap;
+use crate::persistent_map::PersistentMap;
 use crate::*;
 use causeway_model::*;
 use proptest::prelude::*;
@@ -193,7 +193,7 @@ fn check_consistent(catalog: &Catalog) {
             catalog.vip(&name).map(|vip| (name, vip))
         })
         .collect();
-    assert_eq!(named.len(), catalog.vips());
+    assert_eq!(named.len(), catalog.vip_count());
     assert!(named.into_iter().all(|(name, vip)| catalog.vip_name(vip) == Some(name)));
     if let Some(cluster) = catalog.cluster() {
         let ca = &cluster.ca;
@@ -210,45 +210,48 @@ fn check_consistent(catalog: &Catalog) {
 }
 
 /// The state that events tell of, as a list per kind, to see that no change goes untold.
-fn told(before: &Catalog, after: &Catalog, events: &[Event]) {
-    let has = |event: Event| events.contains(&event);
+fn told(before: &Catalog, after: &Catalog, events: &[CatalogEvent]) {
+    let has = |event: CatalogEvent| events.contains(&event);
     let gateways = before.gateways != after.gateways || before.draining != after.draining;
-    assert_eq!(gateways, has(Event::GatewaysChanged));
+    assert_eq!(gateways, has(CatalogEvent::GatewaysChanged));
     let trusted = |c: &Catalog| (c.revoked.clone(), c.cluster.as_ref().map(|cluster| cluster.ca.clone()));
-    assert_eq!(trusted(before) != trusted(after), has(Event::ClusterChanged));
+    assert_eq!(trusted(before) != trusted(after), has(CatalogEvent::ClusterChanged));
     if before.revoked != after.revoked || before.links.len() != after.links.len() {
         assert!(after.trust_revision() > before.trust_revision());
     }
     let own = |c: &Catalog| (c.revoked.clone(), c.cluster.as_ref().map(|cluster| cluster.ca.roots_changed));
     assert_eq!(own(before) != own(after), after.own_trust_revision() > before.own_trust_revision());
-    assert_eq!(before.tokens != after.tokens || before.invites != after.invites, has(Event::TokensChanged));
+    assert_eq!(
+        before.tokens != after.tokens || before.invites != after.invites,
+        has(CatalogEvent::TokensChanged)
+    );
     for name in SERVICES.map(parsed::<ServiceName>) {
         let (old, new) = (before.service(&name), after.service(&name));
-        assert_eq!(old != new && new.is_some(), has(Event::ServiceChanged(name.clone())));
-        assert_eq!(old.is_some() && new.is_none(), has(Event::ServiceRemoved(name.clone())));
-        assert_eq!(before.export_of(&name) != after.export_of(&name), has(Event::ExportChanged(name)));
+        assert_eq!(old != new && new.is_some(), has(CatalogEvent::ServiceChanged(name.clone())));
+        assert_eq!(old.is_some() && new.is_none(), has(CatalogEvent::ServiceRemoved(name.clone())));
+        assert_eq!(before.export_of(&name) != after.export_of(&name), has(CatalogEvent::ExportChanged(name)));
     }
     for name in CLUSTERS.map(parsed::<ClusterName>) {
         let seen = |catalog: &Catalog| {
-            catalog.link(&name).cloned().map(|link| Link { peer_revision: Revision(0), ..link })
+            catalog.link(&name).cloned().map(|link| LinkRecord { peer_revision: Revision(0), ..link })
         };
         let (old, new) = (seen(before), seen(after));
-        assert_eq!(old != new && new.is_some(), has(Event::LinkChanged(name.clone())));
-        assert_eq!(old.is_some() && new.is_none(), has(Event::LinkRemoved(name.clone())));
+        assert_eq!(old != new && new.is_some(), has(CatalogEvent::LinkChanged(name.clone())));
+        assert_eq!(old.is_some() && new.is_none(), has(CatalogEvent::LinkRemoved(name.clone())));
     }
     let keys =
         |catalog: &Catalog| catalog.cluster.as_ref().map(|c| (c.cid_keys.clone(), c.probe_keys.clone()));
-    assert_eq!(keys(before) != keys(after), has(Event::KeysChanged));
-    assert_eq!(before.vips != after.vips, has(Event::VipsAllocated));
+    assert_eq!(keys(before) != keys(after), has(CatalogEvent::KeysChanged));
+    assert_eq!(before.vips != after.vips, has(CatalogEvent::VipsAllocated));
     for name in ["a.shop", "b.shop", "c.bank"].map(parsed::<PolicyName>) {
         assert_eq!(
             before.access_policy(&name) != after.access_policy(&name),
-            has(Event::AccessChanged(name))
+            has(CatalogEvent::AccessChanged(name))
         );
     }
     for name in ["a.shop", "b.shop", "c.bank"].map(parsed::<RouteName>) {
         let changed = before.route(&name) != after.route(&name);
-        assert_eq!(changed, has(Event::RouteChanged(name)));
+        assert_eq!(changed, has(CatalogEvent::RouteChanged(name)));
     }
 }
 

@@ -170,18 +170,21 @@ fn refused() -> Vec<(&'static str, CommandBody)> {
             Revoke { subjects: long(900).into_iter().map(|one| one.subject).collect(), ..revoke("web") }
                 .into(),
         ),
-        ("resource-changed", unchanged(Witness::Export(None), unexport("web.shop", None))),
-        ("resource-changed", unchanged(Witness::Service(None), unexport("web.shop", None))),
-        ("resource-changed", unchanged(Witness::Service(Some(ports("80"))), declare("web.shop", "80/http"))),
+        ("resource-changed", unchanged(Precondition::Export(None), unexport("web.shop", None))),
+        ("resource-changed", unchanged(Precondition::Service(None), unexport("web.shop", None))),
         (
             "resource-changed",
-            unchanged(Witness::Link(None), PauseLink { cluster: parsed("phx"), paused: true }),
+            unchanged(Precondition::Service(Some(ports("80"))), declare("web.shop", "80/http")),
         ),
-        ("service-unknown", unchanged(Witness::Service(None), declare("none.shop", "80"))),
+        (
+            "resource-changed",
+            unchanged(Precondition::Link(None), PauseLink { cluster: parsed("phx"), paused: true }),
+        ),
+        ("service-unknown", unchanged(Precondition::Service(None), declare("none.shop", "80"))),
     ]
 }
 
-fn unchanged(was: Witness, change: impl Into<Change>) -> CommandBody {
+fn unchanged(was: Precondition, change: impl Into<ResourceChange>) -> CommandBody {
     ChangeIf { was, change: change.into() }.into()
 }
 
@@ -292,7 +295,7 @@ fn an_actor_that_is_too_long_is_refused_and_cut_in_the_audit() {
 #[test]
 fn opaque_ports_are_declared_once_every_member_can_read_them() {
     let guarded = |was: &str, to| {
-        let was = Witness::Service(Some(ports(was)));
+        let was = Precondition::Service(Some(ports(was)));
         CommandBody::from(ChangeIf { was, change: declare("web.shop", to).into() })
     };
     for (body, needs) in [
@@ -303,7 +306,7 @@ fn opaque_ports_are_declared_once_every_member_can_read_them() {
         (guarded("80", "22/opaque"), 1001),
         (guarded("22/opaque", "80"), 1001),
     ] {
-        assert_eq!(CommandBody::needs(&body), needs, "{body:?}");
+        assert_eq!(CommandBody::required_number(&body), needs, "{body:?}");
         assert!(CommandBody::announced().contains(&needs));
     }
 }

@@ -13,7 +13,7 @@ fn names(r: &Replica, service: &str) -> Vec<String> {
 fn a_route_is_found_by_its_services_until_it_is_removed() {
     let mut r = Replica::new();
     let (_, events) = r.effect(route("a.ops", &["web.shop", "pay.shop"], "new.shop"));
-    assert_eq!(events, [Event::RouteChanged(parsed("a.ops"))]);
+    assert_eq!(events, [CatalogEvent::RouteChanged(parsed("a.ops"))]);
     let created = r.catalog.revision();
     assert_eq!(r.effect(route("a.ops", &["web.shop", "pay.shop"], "new.shop")).1, [], "nothing new");
     r.ok(route("b.ops", &["web.shop"], "new.shop"));
@@ -68,7 +68,10 @@ fn what_is_new_in_routes_is_said_once_every_member_can_read_it() {
     let later = Arc::new(Route::from_json(later).unwrap());
     let set = |route: &Arc<Route>| SetRoute { name: parsed("a.ops"), route: Arc::clone(route) };
     let change = |was: &Arc<Route>, to| {
-        CommandBody::from(ChangeIf { was: Witness::Route(Some(Arc::clone(was))), change: set(to).into() })
+        CommandBody::from(ChangeIf {
+            was: Precondition::Route(Some(Arc::clone(was))),
+            change: set(to).into(),
+        })
     };
     for (body, needs) in [
         (set(&plain).into(), 32),
@@ -80,7 +83,7 @@ fn what_is_new_in_routes_is_said_once_every_member_can_read_it() {
         (change(&plain, &later), 37),
         (change(&later, &plain), 37),
     ] {
-        assert_eq!(CommandBody::needs(&body), needs, "{body:?}");
+        assert_eq!(CommandBody::required_number(&body), needs, "{body:?}");
         assert!(CommandBody::announced().contains(&needs));
     }
 }
@@ -90,9 +93,13 @@ fn a_change_holds_only_if_nobody_else_changed_the_route() {
     let mut r = Replica::new();
     let name: RouteName = parsed("a.ops");
     let change = |was, to| ChangeIf { was, change: route("a.ops", &["web.shop"], to).into() };
-    r.ok(change(Witness::Route(None), "new.shop"));
-    assert_eq!(r.refuse(change(Witness::Route(None), "old.shop")).reason(), "resource-changed");
-    r.ok(change(r.catalog.witness_of_route(&name), "old.shop"));
-    let body = CommandBody::from(change(Witness::Route(None), "new.shop"));
-    assert_eq!((body.number(), body.needs()), (28, 32), "who does not know the change cannot read it");
+    r.ok(change(Precondition::Route(None), "new.shop"));
+    assert_eq!(r.refuse(change(Precondition::Route(None), "old.shop")).reason(), "resource-changed");
+    r.ok(change(r.catalog.route_precondition(&name), "old.shop"));
+    let body = CommandBody::from(change(Precondition::Route(None), "new.shop"));
+    assert_eq!(
+        (body.number(), body.required_number()),
+        (28, 32),
+        "who does not know the change cannot read it"
+    );
 }

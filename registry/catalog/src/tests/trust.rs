@@ -13,7 +13,7 @@ fn a_rotation_announces_then_signs_then_drops() {
     let mut r = Replica::new();
     let old = ca(&r);
     let start = r.catalog.trust_revision();
-    assert_eq!(r.effect(stage(7)).1, [Event::ClusterChanged]);
+    assert_eq!(r.effect(stage(7)).1, [CatalogEvent::ClusterChanged]);
     let staged = ca(&r);
     assert_eq!((staged.roots.len(), staged.active_root_der()), (2, old.active_root_der()));
     assert_eq!((staged.sealed_key, staged.keep_secs), (old.sealed_key, 60));
@@ -51,7 +51,7 @@ fn a_linked_cluster_confirms_what_there_is() {
     r.ok(link(None, facts("phx", 2)));
     let now = r.catalog.revision();
     let confirm = |revision| ConfirmRoots { cluster: parsed("phx"), revision };
-    assert_eq!(r.effect(confirm(now)).1, [Event::LinkChanged(parsed("phx"))]);
+    assert_eq!(r.effect(confirm(now)).1, [CatalogEvent::LinkChanged(parsed("phx"))]);
     assert_eq!(r.effect(confirm(Revision(1))).1, [], "what is older says nothing");
     assert_eq!(r.catalog.link(&parsed("phx")).unwrap().confirmed, now);
 }
@@ -62,7 +62,7 @@ fn a_revoked_identity_loses_its_tokens_and_is_forgotten_in_time() {
     r.ok(token(1, "web", "web.shop", "80"));
     r.ok(token(2, "pay", "pay.shop", "80"));
     let (_, events) = r.effect(revoke("web"));
-    assert_eq!(events, [Event::ClusterChanged, Event::TokensChanged]);
+    assert_eq!(events, [CatalogEvent::ClusterChanged, CatalogEvent::TokensChanged]);
     assert_eq!(r.refuse(use_token(1)).reason(), "token-revoked");
     r.ok(use_token(2));
     let revoked = r.catalog.revoked().next().unwrap();
@@ -118,20 +118,20 @@ fn a_gateway_is_drained_and_a_removed_one_never_comes_back() {
     let mut r = Replica::new();
     r.ok(AddGateway { facts: gateway(2) });
     let drain = |draining| super::fixture::drain(2, draining);
-    assert_eq!(r.effect(drain(true)).1, [Event::GatewaysChanged]);
+    assert_eq!(r.effect(drain(true)).1, [CatalogEvent::GatewaysChanged]);
     assert_eq!(r.effect(drain(true)).1, []);
     assert!(r.catalog.is_draining(NodeId(2)));
     r.ok(drain(false));
     r.ok(drain(true));
     let before = r.catalog.trust_revision();
     let (_, events) = r.effect(remove_gateway(2));
-    assert_eq!(events, [Event::GatewaysChanged, Event::ClusterChanged]);
+    assert_eq!(events, [CatalogEvent::GatewaysChanged, CatalogEvent::ClusterChanged]);
     let revoked = r.catalog.revoked().next().unwrap();
     let identity = "spiffe://iad.mesh/causeway/gateway/0000000000000002";
     assert_eq!(revoked.revocation.subject.to_string(), identity, "linked clusters hear of revocations alone");
     assert_eq!((revoked.revocation.issued_before, revoked.ends_at), (NOW, NOW + 100_000));
     assert!(r.catalog.trust_revision() > before);
-    assert_eq!((r.catalog.is_draining(NodeId(2)), r.catalog.removed(NodeId(2))), (false, Some(NOW)));
+    assert_eq!((r.catalog.is_draining(NodeId(2)), r.catalog.removed_at(NodeId(2))), (false, Some(NOW)));
     assert_eq!(r.refuse(AddGateway { facts: gateway(2) }).reason(), "gateway-removed");
     assert_eq!(r.refuse(remove_gateway(2)).reason(), "gateway-removed");
     for node in 3..5_003 {
@@ -140,7 +140,10 @@ fn a_gateway_is_drained_and_a_removed_one_never_comes_back() {
         r.ok(RemoveGateway { revoked_until: r.at + 1, ..remove_gateway(node) });
     }
     assert_eq!(r.catalog.removed.len(), 4_096, "the oldest are forgotten");
-    assert_eq!((r.catalog.removed(NodeId(3)), r.catalog.removed(NodeId(5_002)).is_some()), (None, true));
+    assert_eq!(
+        (r.catalog.removed_at(NodeId(3)), r.catalog.removed_at(NodeId(5_002)).is_some()),
+        (None, true)
+    );
 }
 
 #[test]
@@ -154,7 +157,7 @@ fn a_gateway_that_cannot_be_revoked_is_not_removed_either() {
     };
     let keys = Revocation::MAX_PER_DOMAIN - GATEWAY_REVOCATIONS;
     r.ok(Revoke { subjects: (0..keys).map(key).collect(), ..revoke("web") });
-    let full = Refusal::LimitReached { bound: Bound::Revocations };
+    let full = Refusal::LimitReached { bound: CatalogLimit::Revocations };
     assert_eq!(r.refuse(revoke("web")), full);
     // as many gateways as places are kept for them
     for node in 2.. {
@@ -223,8 +226,8 @@ fn of_two_changes_from_the_same_start_the_second_is_refused() {
     r.ok(token(1, "web", "web.shop", ""));
     r.ok(link(None, facts("phx", 2)));
     let (service, cluster) = (parsed("web.shop"), parsed("phx"));
-    let change = |was: &Witness, change: Change| ChangeIf { was: was.clone(), change };
-    let before = r.catalog.witness_of_link(&cluster);
+    let change = |was: &Precondition, change: ResourceChange| ChangeIf { was: was.clone(), change };
+    let before = r.catalog.link_precondition(&cluster);
     // what the peer says of itself is no change of what operators want
     r.ok(update_peer("phx", 5));
     let pause = || PauseLink { cluster: parsed("phx"), paused: true }.into();
@@ -232,18 +235,18 @@ fn of_two_changes_from_the_same_start_the_second_is_refused() {
     let refused = r.refuse(change(&before, pause()));
     assert_eq!(refused, Refusal::ResourceChanged { resource: "link phx".into() });
     assert_eq!(r.catalog.audit().last().unwrap().command, "pause-link");
-    r.ok(change(&r.catalog.witness_of_link(&cluster), pause()));
+    r.ok(change(&r.catalog.link_precondition(&cluster), pause()));
     assert!(r.catalog.link(&cluster).unwrap().paused);
 
-    let before = r.catalog.witness_of_export(&service);
-    assert_eq!(before, Witness::Export(None));
+    let before = r.catalog.export_precondition(&service);
+    assert_eq!(before, Precondition::Export(None));
     r.ok(change(&before, export("web.shop", 1, clusters(&["phx"])).into()));
     assert_eq!(
         r.refuse(change(&before, export("web.shop", 2, ExportTo::All).into())).reason(),
         "resource-changed"
     );
-    r.ok(change(&Witness::Export(Some(clusters(&["phx"]))), unexport("web.shop", None).into()));
-    let before = r.catalog.witness_of_service(&service);
+    r.ok(change(&Precondition::Export(Some(clusters(&["phx"]))), unexport("web.shop", None).into()));
+    let before = r.catalog.service_precondition(&service);
     r.ok(change(&before, declare("web.shop", "80").into()));
     assert_eq!(r.refuse(change(&before, declare("web.shop", "80").into())).reason(), "resource-changed");
 }
@@ -256,7 +259,7 @@ fn the_gateways_of_a_lost_group_are_removed() {
     r.catalog.replace_gateways(gateway(9), 77);
     let nodes: Vec<u64> = r.catalog.gateways().map(|gateway| gateway.node.0).collect();
     assert_eq!(
-        (nodes, r.catalog.removed(NodeId(1)), r.catalog.is_draining(NodeId(2))),
+        (nodes, r.catalog.removed_at(NodeId(1)), r.catalog.is_draining(NodeId(2))),
         (vec![9], Some(77), false)
     );
 }

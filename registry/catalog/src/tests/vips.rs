@@ -8,9 +8,9 @@ fn allocate(names: &[&str]) -> AllocateVips {
     AllocateVips { names: names.iter().map(|name| parsed(name)).collect() }
 }
 
-fn vips(outcome: Outcome) -> Vec<Result<Vip, Refusal>> {
+fn vips(outcome: CommandOutcome) -> Vec<Result<Vip, Refusal>> {
     match outcome {
-        Outcome::Vips { vips } => vips,
+        CommandOutcome::Vips { vips } => vips,
         other => panic!("{other:?}"),
     }
 }
@@ -20,13 +20,13 @@ fn a_name_has_one_address_and_keeps_it_when_its_service_is_gone() {
     let mut r = Replica::new();
     r.ok(token(1, "web", "web.shop", ""));
     let (outcome, events) = r.effect(allocate(&["web.shop", "web.shop@iad", "web.shop"]));
-    assert_eq!(events, [Event::VipsAllocated]);
+    assert_eq!(events, [CatalogEvent::VipsAllocated]);
     let given: Vec<Vip> = vips(outcome).into_iter().map(Result::unwrap).collect();
     assert_eq!(given[0], given[2]);
     assert_ne!(given[0], given[1]);
     assert_eq!(r.catalog.vip(&parsed("web.shop")), Some(given[0]));
     assert_eq!(r.catalog.vip_name(given[1]), Some(parsed("web.shop@iad")));
-    assert_eq!(r.catalog.vips(), 2);
+    assert_eq!(r.catalog.vip_count(), 2);
     r.ok(RemoveService { name: parsed("web.shop") });
     let (outcome, events) = r.effect(allocate(&["web.shop"]));
     assert_eq!((vips(outcome), events), (vec![Ok(given[0])], vec![]));
@@ -54,10 +54,10 @@ fn a_command_names_a_few_at_a_time() {
     let names: Vec<VipName> = (0..=MAX_VIP_BATCH).map(|n| parsed(&format!("s{n}.shop"))).collect();
     for names in [Vec::new(), names.clone()] {
         assert_eq!(r.apply(AllocateVips { names }).outcome.unwrap_err().reason(), "invalid-value");
-        assert_eq!(r.catalog.vips(), 0);
+        assert_eq!(r.catalog.vip_count(), 0);
     }
     r.ok(AllocateVips { names: names[1..].to_vec() });
-    assert_eq!(r.catalog.vips(), MAX_VIP_BATCH);
+    assert_eq!(r.catalog.vip_count(), MAX_VIP_BATCH);
 }
 
 #[test]

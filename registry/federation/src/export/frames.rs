@@ -12,12 +12,12 @@ const HANDLE_BYTES: usize = 16;
 
 /// Whose numbers a frame carries, and where the numbering stands.
 #[derive(Clone, Copy)]
-pub(super) struct Numbering {
+pub(super) struct ExportPosition {
     pub(super) epoch: Epoch,
     pub(super) revision: u64,
 }
 
-impl Numbering {
+impl ExportPosition {
     fn frame(self, from: u64, snapshot: Option<SnapshotPart>) -> Exports {
         Exports {
             epoch: self.epoch,
@@ -31,14 +31,14 @@ impl Numbering {
 }
 
 /// One export's last change; an upsert with its encoded length.
-pub(super) enum Change<'a> {
+pub(super) enum ExportDelta<'a> {
     Upsert(&'a ExportSummary, usize),
     Remove(ServiceHandle),
 }
 
 /// All exports, with their encoded lengths, as the parts of a snapshot: at least one.
 pub(super) fn snapshot<'a>(
-    at: Numbering,
+    at: ExportPosition,
     exports: impl Iterator<Item = (&'a ExportSummary, usize)>,
 ) -> Vec<Exports> {
     let mut frames: Vec<Exports> = Vec::new();
@@ -63,7 +63,7 @@ pub(super) fn snapshot<'a>(
 
 /// `changes`, in order of their revisions, as frames that lead from `from` to where the numbering stands. None when that
 /// is the same.
-pub(super) fn delta(at: Numbering, from: u64, changes: &[(u64, Change<'_>)]) -> Vec<Exports> {
+pub(super) fn delta(at: ExportPosition, from: u64, changes: &[(u64, ExportDelta<'_>)]) -> Vec<Exports> {
     let mut frames = Vec::new();
     if from == at.revision {
         return frames;
@@ -72,8 +72,8 @@ pub(super) fn delta(at: Numbering, from: u64, changes: &[(u64, Change<'_>)]) -> 
     let mut bytes = 0;
     for (revision, change) in changes {
         let size = match change {
-            Change::Upsert(_, size) => *size,
-            Change::Remove(_) => HANDLE_BYTES,
+            ExportDelta::Upsert(_, size) => *size,
+            ExportDelta::Remove(_) => HANDLE_BYTES,
         };
         let full = current.upserts.len() + current.removed.len() == MAX_EXPORTS_PER_FRAME;
         if full || bytes + size > MAX_BYTES && bytes > 0 {
@@ -83,8 +83,8 @@ pub(super) fn delta(at: Numbering, from: u64, changes: &[(u64, Change<'_>)]) -> 
         }
         bytes += size;
         match change {
-            Change::Upsert(summary, _) => current.upserts.push((*summary).clone()),
-            Change::Remove(handle) => current.removed.push(*handle),
+            ExportDelta::Upsert(summary, _) => current.upserts.push((*summary).clone()),
+            ExportDelta::Remove(handle) => current.removed.push(*handle),
         }
     }
     frames.push(current);

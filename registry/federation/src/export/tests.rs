@@ -77,7 +77,7 @@ fn no_frame_is_too_long_and_deltas_lead_from_one_to_the_next() {
         ExportSummary { identities: ids.collect(), localities: vec![(locality, 1); 64], ..summary(handle, 1) }
     };
     let outcome = exporter.set_exports((0..700).map(|i| (ServiceHandle(i), large(i))).collect());
-    assert!(outcome.left_out.is_empty());
+    assert!(outcome.skipped.is_empty());
     let frames = exporter.resume((Epoch(1), Revision(0))).unwrap();
     assert!(frames.len() > 1);
     let mut at = Revision(0);
@@ -101,7 +101,7 @@ fn what_a_peer_would_refuse_is_left_out() {
     desired.get_mut(&ServiceHandle(3)).unwrap().healthy = 11;
     desired.get_mut(&ServiceHandle(4)).unwrap().identities.clear();
     let outcome = exporter.set_exports(desired);
-    let reasons: Vec<_> = outcome.left_out.iter().map(|left| left.fault.reason()).collect();
+    let reasons: Vec<_> = outcome.skipped.iter().map(|left| left.fault.reason()).collect();
     assert_eq!(reasons, ["name-clash", "impossible-counts", "no-identity"]);
     assert_eq!(exporter.len(), 1);
 }
@@ -182,9 +182,9 @@ fn what_is_updated_equals_what_is_set_anew() {
         all.extend(news.iter().filter_map(|(_, new)| Some((new.as_ref()?.handle, new.clone()?))));
         let (before, outcome) = (exporter.position(), exporter.update(news));
         let mut fresh = Exporter::new(Epoch(1));
-        let left_out = fresh.set_exports(all.clone()).left_out;
-        assert!(outcome.left_out.iter().all(|left| left_out.contains(left)), "{step:?}");
-        assert_eq!(outcome.left_out.is_empty(), left_out.is_empty(), "{step:?}");
+        let left_out = fresh.set_exports(all.clone()).skipped;
+        assert!(outcome.skipped.iter().all(|left| left_out.contains(left)), "{step:?}");
+        assert_eq!(outcome.skipped.is_empty(), left_out.is_empty(), "{step:?}");
         let (found, wanted) = (exporter.digest(), fresh.digest());
         assert_eq!((found.count, found.digest), (wanted.count, wanted.digest), "{step:?}");
         assert_eq!(exporter.names, fresh.names);

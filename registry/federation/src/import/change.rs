@@ -1,6 +1,6 @@
 //! What an event changed.
 
-use crate::fault::RefusedOffer;
+use crate::offer_validation::RefusedOffer;
 use causeway_model::{ServiceHandle, ServiceName};
 use std::collections::BTreeSet;
 
@@ -25,13 +25,13 @@ pub struct ImportChange {
 }
 
 impl ImportChange {
-    pub(crate) fn touch(&mut self, name: ServiceName, handle: ServiceHandle) {
+    pub(crate) fn mark_changed(&mut self, name: ServiceName, handle: ServiceHandle) {
         self.changed.insert(name);
         self.handles.insert(handle);
     }
 
     /// Takes over what was refused and kept out.
-    pub(crate) fn absorb(&mut self, refusals: Refusals) {
+    pub(crate) fn add_refusals(&mut self, refusals: OfferRefusals) {
         self.refused_count += refusals.count;
         self.over_cap += refusals.over_cap;
         let room = MAX_REPORTED.saturating_sub(self.refused.len());
@@ -46,13 +46,13 @@ impl ImportChange {
 
 /// Offers that were not taken.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Refusals {
+pub(crate) struct OfferRefusals {
     pub(crate) reported: Vec<RefusedOffer>,
     pub(crate) count: u64,
     pub(crate) over_cap: u64,
 }
 
-impl Refusals {
+impl OfferRefusals {
     pub(crate) fn refuse(&mut self, refused: RefusedOffer) {
         self.count += 1;
         if self.reported.len() < MAX_REPORTED {
@@ -63,8 +63,8 @@ impl Refusals {
 
 /// What an event changed in the copy of one gateway's exports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct CopyChange {
+pub(crate) struct ImportTableChange {
     /// The handles whose accepted offer is new, changed or gone.
     pub(crate) handles: BTreeSet<ServiceHandle>,
-    pub(crate) refusals: Refusals,
+    pub(crate) refusals: OfferRefusals,
 }

@@ -15,7 +15,7 @@ pub enum ImportError {
         /// Where it would have to end, or the revision of the snapshot of which a part is missing.
         needed: (Epoch, Revision),
         /// Whether to send `SendSnapshot` now; clear when one was asked for a moment ago.
-        ask: bool,
+        needs_snapshot: bool,
     },
     /// More exports in a frame than the protocol allows.
     #[error("{0} exports in one frame, the most is 512: the peer breaks the protocol, close the connection")]
@@ -55,8 +55,8 @@ impl ImportError {
     }
 
     /// Whether to send `SendSnapshot` on the connection that the frame came over.
-    pub fn ask(&self) -> bool {
-        matches!(self, Self::Gap { ask: true, .. })
+    pub fn needs_snapshot(&self) -> bool {
+        matches!(self, Self::Gap { needs_snapshot: true, .. })
     }
 
     /// Whether the speaker breaks the protocol, so that its connection should be closed.

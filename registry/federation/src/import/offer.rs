@@ -1,6 +1,6 @@
 //! An accepted offer, as others read it.
 
-use crate::packed::Packed;
+use crate::packed_offer::PackedOffer;
 use causeway_model::{ClusterFacts, Locality, PortSet, ServiceHandle, ServiceName, SpiffeId};
 use causeway_wire::view::{EndpointView, ExportSummary, MAX_ENDPOINTS, Offer};
 use std::time::Duration;
@@ -9,13 +9,13 @@ use std::time::Duration;
 ///
 /// It is kept packed: to read its name, handle or counts costs little, what else it holds is unpacked at each call.
 #[derive(Clone, Copy, Debug)]
-pub struct Import<'a> {
-    packed: &'a Packed,
+pub struct ImportedOffer<'a> {
+    packed: &'a PackedOffer,
     peer: &'a ClusterFacts,
 }
 
-impl<'a> Import<'a> {
-    pub(crate) fn new(packed: &'a Packed, peer: &'a ClusterFacts) -> Self {
+impl<'a> ImportedOffer<'a> {
+    pub(crate) fn new(packed: &'a PackedOffer, peer: &'a ClusterFacts) -> Self {
         Self { packed, peer }
     }
 
@@ -66,7 +66,7 @@ impl<'a> Import<'a> {
 
     /// All of it.
     pub fn summary(&self) -> ExportSummary {
-        self.packed.open(self.peer)
+        self.packed.unpack(self.peer)
     }
 
     /// The offer as sidecars are told of it. `stale_for` is how long the peer has been silent. Where it is served from is what

@@ -4,13 +4,13 @@ use causeway_model::ClusterFacts;
 use causeway_wire::link::{DEFAULT_MAX_IMPORTS, MAX_LINK_ENDPOINTS};
 use std::time::Duration;
 
-/// How long a peer may be silent before [`StalePolicy::EjectAfter`] takes its imports out of the answers, unless configured
-/// otherwise.
+/// How long a peer may be silent before [`StaleImportPolicy::EjectAfter`] takes its imports out of
+/// the answers, unless configured otherwise.
 pub const DEFAULT_EJECT_AFTER: Duration = Duration::from_secs(30);
 
 /// What becomes of the imports of a peer that is silent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum StalePolicy {
+pub enum StaleImportPolicy {
     /// They are served, after those of peers that speak, until they are withdrawn.
     #[default]
     ServeLast,
@@ -33,7 +33,7 @@ pub struct ImportRules {
     /// The most endpoints of one service.
     pub max_endpoints: usize,
     /// What becomes of the imports of a silent peer.
-    pub stale: StalePolicy,
+    pub stale: StaleImportPolicy,
     /// How long the imports of a silent peer are kept.
     pub withdraw_after: Duration,
 }
@@ -46,7 +46,7 @@ impl ImportRules {
             max_imports: DEFAULT_MAX_IMPORTS,
             max_bytes: 32 << 20,
             max_endpoints: MAX_LINK_ENDPOINTS,
-            stale: StalePolicy::ServeLast,
+            stale: StaleImportPolicy::ServeLast,
             withdraw_after: Duration::from_secs(24 * 3600),
         }
     }

@@ -1,11 +1,11 @@
 //! The offers of one gateway of a peer, judged and bounded.
 
-use super::change::{CopyChange, Refusals};
+use super::change::{ImportTableChange, OfferRefusals};
 use super::rules::ImportRules;
 use crate::digest;
-use crate::fault::{OfferFault, RefusedOffer, check_offer};
-use crate::offers::Offers;
-use crate::packed::Packed;
+use crate::offer_set::OfferSet;
+use crate::offer_validation::{OfferError, RefusedOffer, check_offer};
+use crate::packed_offer::PackedOffer;
 use causeway_model::ServiceHandle;
 use causeway_wire::view::ExportSummary;
 use std::collections::BTreeMap;
@@ -13,17 +13,17 @@ use std::sync::Arc;
 
 /// What offers are judged by, and where equal ones are found.
 #[derive(Clone, Copy)]
-pub(crate) struct Ground<'a> {
+pub(crate) struct ImportContext<'a> {
     pub(crate) rules: &'a ImportRules,
     /// What the peer's other gateways offer: equal offers share its memory.
-    pub(crate) known: &'a Offers,
+    pub(crate) known: &'a OfferSet,
     /// The number of the event: a later one has a greater number.
     pub(crate) event: u64,
 }
 
 /// An offer that was refused: its hash is kept, so that digests can be compared.
 #[derive(Clone, Copy, Debug)]
-struct Refused {
+struct RefusedEntry {
     hash: u64,
     /// It was refused because its name was taken.
     clash: bool,
@@ -31,10 +31,10 @@ struct Refused {
 
 /// All offers of one gateway: the accepted ones, and the hashes of the refused. A clone shares the memory of the offers.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Table {
+pub(crate) struct ImportTable {
     /// Gateways of one cluster offer the same most of the time, and then have one set in common.
-    offers: Arc<Offers>,
-    refused: BTreeMap<ServiceHandle, Refused>,
+    offers: Arc<OfferSet>,
+    refused: BTreeMap<ServiceHandle, RefusedEntry>,
     bytes: usize,
     /// How many are refused because their name was taken.
     clashes: usize,
@@ -44,13 +44,13 @@ pub(crate) struct Table {
     repair: bool,
 }
 
-impl Table {
-    pub(crate) fn offers(&self) -> &Arc<Offers> {
+impl ImportTable {
+    pub(crate) fn offers(&self) -> &Arc<OfferSet> {
         &self.offers
     }
 
     /// Lets the table have its offers in common with others: `equal` is the same set.
-    pub(crate) fn pool(&mut self, equal: &Arc<Offers>) {
+    pub(crate) fn share_offer_set(&mut self, equal: &Arc<OfferSet>) {
         self.offers = Arc::clone(equal);
     }
 
@@ -58,7 +58,7 @@ impl Table {
         self.over_cap
     }
 
-    pub(crate) fn wants_repair(&self) -> bool {
+    pub(crate) fn needs_repair(&self) -> bool {
         self.repair
     }
 
@@ -79,32 +79,32 @@ impl Table {
     /// Takes a delta.
     pub(crate) fn apply(
         &mut self,
-        ground: Ground<'_>,
+        context: ImportContext<'_>,
         upserts: Vec<ExportSummary>,
         removed: &[ServiceHandle],
-    ) -> CopyChange {
-        let mut change = CopyChange::default();
+    ) -> ImportTableChange {
+        let mut change = ImportTableChange::default();
         // all old values go before the new ones come, so that two services may swap their names
-        let mut old: BTreeMap<ServiceHandle, Arc<Packed>> = BTreeMap::new();
-        let news: Vec<ServiceHandle> = upserts.iter().map(|summary| summary.handle).collect();
-        for handle in removed.iter().chain(&news) {
-            old.extend(self.detach(*handle).map(|packed| (*handle, packed)));
+        let mut old: BTreeMap<ServiceHandle, Arc<PackedOffer>> = BTreeMap::new();
+        let upserted: Vec<ServiceHandle> = upserts.iter().map(|summary| summary.handle).collect();
+        for handle in removed.iter().chain(&upserted) {
+            old.extend(self.remove_offer(*handle).map(|packed| (*handle, packed)));
         }
         for summary in upserts {
-            self.add(ground, summary, &mut change.refusals);
+            self.add(context, summary, &mut change.refusals);
         }
-        for handle in news {
+        for handle in upserted {
             let Some(new) = self.offers.get(handle) else { continue };
-            if settle(new, old.get(&handle), ground.event) {
+            if stamp_change(new, old.get(&handle), context.event) {
                 old.remove(&handle);
             } else {
                 change.handles.insert(handle);
             }
         }
-        change.handles.extend(self.enforce_cap(ground.rules, &mut change.refusals));
+        change.handles.extend(self.enforce_cap(context.rules, &mut change.refusals));
         for packed in old.values() {
             change.handles.insert(*packed.handle());
-            self.free(packed);
+            self.release_name(packed);
         }
         self.repair |= self.over_cap && !removed.is_empty();
         change
@@ -112,40 +112,45 @@ impl Table {
 
     /// Adds an offer of a handle that is not here yet; the second one of a handle is refused. The cap is enforced within one
     /// frame.
-    pub(crate) fn add(&mut self, ground: Ground<'_>, summary: ExportSummary, refusals: &mut Refusals) {
+    pub(crate) fn add(
+        &mut self,
+        context: ImportContext<'_>,
+        summary: ExportSummary,
+        refusals: &mut OfferRefusals,
+    ) {
         let handle = summary.handle;
         if self.offers.get(handle).is_some() || self.refused.contains_key(&handle) {
-            refusals.refuse(RefusedOffer { name: summary.name, handle, fault: OfferFault::HandleClash });
+            refusals.refuse(RefusedOffer { name: summary.name, handle, fault: OfferError::HandleClash });
             return;
         }
-        let judged = match self.offers.named(&summary.name).next() {
-            Some(other) => Err(OfferFault::NameClash(*other.handle())),
-            None => check_offer(&ground.rules.peer, &summary),
+        let validated = match self.offers.named(&summary.name).next() {
+            Some(other) => Err(OfferError::NameClash(*other.handle())),
+            None => check_offer(&context.rules.peer, &summary),
         };
-        match judged {
-            Ok(()) => self.attach(ground, &summary),
+        match validated {
+            Ok(()) => self.insert_offer(context, &summary),
             Err(fault) => {
                 let hash = digest::hash(&summary);
-                let clash = matches!(fault, OfferFault::NameClash(_));
+                let clash = matches!(fault, OfferError::NameClash(_));
                 self.digest = self.digest.wrapping_add(digest::term(handle, hash));
                 self.clashes += usize::from(clash);
-                self.refused.insert(handle, Refused { hash, clash });
-                self.bytes += size_of::<Refused>();
+                self.refused.insert(handle, RefusedEntry { hash, clash });
+                self.bytes += size_of::<RefusedEntry>();
                 refusals.refuse(RefusedOffer { name: summary.name, handle, fault });
             }
         }
     }
 
-    fn attach(&mut self, ground: Ground<'_>, summary: &ExportSummary) {
-        let packed = Packed::new(&ground.rules.peer, summary);
+    fn insert_offer(&mut self, context: ImportContext<'_>, summary: &ExportSummary) {
+        let packed = PackedOffer::new(&context.rules.peer, summary);
         self.digest = self.digest.wrapping_add(digest::term(summary.handle, packed.hash()));
         self.bytes += packed.size();
-        let known = ground.known.get(summary.handle).filter(|known| known.is_same(&packed));
+        let known = context.known.get(summary.handle).filter(|known| known.is_same(&packed));
         Arc::make_mut(&mut self.offers).insert(known.map_or_else(|| Arc::new(packed), Arc::clone));
     }
 
     /// Takes out what `handle` has; returns the offer if it was an accepted one.
-    fn detach(&mut self, handle: ServiceHandle) -> Option<Arc<Packed>> {
+    fn remove_offer(&mut self, handle: ServiceHandle) -> Option<Arc<PackedOffer>> {
         if self.offers.get(handle).is_some()
             && let Some(packed) = Arc::make_mut(&mut self.offers).remove(handle)
         {
@@ -155,18 +160,22 @@ impl Table {
         }
         let refused = self.refused.remove(&handle)?;
         self.digest = self.digest.wrapping_sub(digest::term(handle, refused.hash));
-        self.bytes -= size_of::<Refused>();
+        self.bytes -= size_of::<RefusedEntry>();
         self.clashes -= usize::from(refused.clash);
         None
     }
 
     /// Drops the highest handles until all are within the bounds; returns those whose offers had been accepted.
-    pub(crate) fn enforce_cap(&mut self, rules: &ImportRules, refusals: &mut Refusals) -> Vec<ServiceHandle> {
+    pub(crate) fn enforce_cap(
+        &mut self,
+        rules: &ImportRules,
+        refusals: &mut OfferRefusals,
+    ) -> Vec<ServiceHandle> {
         let mut dropped = Vec::new();
         while self.len() > rules.max_imports || self.bytes > rules.max_bytes {
             let refused = self.refused.last_key_value().map(|(handle, _)| *handle);
             let Some(handle) = self.offers.last().max(refused) else { break };
-            dropped.extend(self.detach(handle).map(|_| handle));
+            dropped.extend(self.remove_offer(handle).map(|_| handle));
             self.over_cap = true;
             refusals.over_cap += 1;
         }
@@ -174,19 +183,19 @@ impl Table {
     }
 
     /// The bounds are others now.
-    pub(crate) fn handle_rules(&mut self, rules: &ImportRules) -> CopyChange {
-        let mut change = CopyChange::default();
+    pub(crate) fn handle_rules(&mut self, rules: &ImportRules) -> ImportTableChange {
+        let mut change = ImportTableChange::default();
         change.handles.extend(self.enforce_cap(rules, &mut change.refusals));
         self.repair |= self.over_cap && self.has_room(rules);
         change
     }
 
     /// Puts `new` in the place of this table. What is the same in both counts as unchanged.
-    pub(crate) fn replace_by(&mut self, new: Self, refusals: Refusals, event: u64) -> CopyChange {
+    pub(crate) fn replace_by(&mut self, new: Self, refusals: OfferRefusals, event: u64) -> ImportTableChange {
         let old = std::mem::replace(self, new);
-        let mut change = CopyChange { refusals, ..CopyChange::default() };
+        let mut change = ImportTableChange { refusals, ..ImportTableChange::default() };
         for new in self.offers.iter() {
-            if !settle(new, old.offers.get(*new.handle()), event) {
+            if !stamp_change(new, old.offers.get(*new.handle()), event) {
                 change.handles.insert(*new.handle());
             }
         }
@@ -194,20 +203,20 @@ impl Table {
             let new = self.offers.get(*old.handle());
             if new.is_none_or(|new| !new.is_same(old)) {
                 change.handles.insert(*old.handle());
-                self.free(old);
+                self.release_name(old);
             }
         }
         change
     }
 
     /// Puts a copy of another gateway's table in the place of this one.
-    pub(crate) fn adopt(&mut self, new: Self, event: u64) -> CopyChange {
+    pub(crate) fn adopt(&mut self, new: Self, event: u64) -> ImportTableChange {
         let old = std::mem::replace(self, new);
-        let mut change = CopyChange::default();
+        let mut change = ImportTableChange::default();
         for new in self.offers.iter() {
             // the offer is the other gateway's, too: there it changed no earlier than here
             let here = old.offers.get(*new.handle()).filter(|old| old.is_same(new)).map(|old| old.changed());
-            new.note_changed(here.unwrap_or(event).max(new.changed()));
+            new.mark_changed(here.unwrap_or(event).max(new.changed()));
             if here.is_none() {
                 change.handles.insert(*new.handle());
             }
@@ -218,12 +227,12 @@ impl Table {
     }
 
     /// `old` is offered no longer: if its name is free now, an offer that clashed with it could be taken.
-    fn free(&mut self, old: &Packed) {
+    fn release_name(&mut self, old: &PackedOffer) {
         self.repair |= self.clashes > 0 && self.offers.named(&old.name()).next().is_none();
     }
 
     /// Lets an offer that is here share the memory of an equal one.
-    pub(crate) fn share(&mut self, equal: &Arc<Packed>) {
+    pub(crate) fn share_offer(&mut self, equal: &Arc<PackedOffer>) {
         let held = self.offers.get(*equal.handle());
         if held.is_some_and(|held| !Arc::ptr_eq(held, equal) && held.is_same(equal)) {
             Arc::make_mut(&mut self.offers).share(equal);
@@ -232,25 +241,26 @@ impl Table {
 }
 
 /// Notes since when `new` is offered; returns whether it is what `old` was.
-fn settle(new: &Packed, old: Option<&Arc<Packed>>, event: u64) -> bool {
+fn stamp_change(new: &PackedOffer, old: Option<&Arc<PackedOffer>>, event: u64) -> bool {
     let old = old.filter(|old| old.is_same(new));
-    new.note_changed(old.map_or(event, |old| old.changed()));
+    new.mark_changed(old.map_or(event, |old| old.changed()));
     old.is_some()
 }
 
 #[cfg(test)]
-impl Table {
+impl ImportTable {
     /// Whether what is derived from the entries agrees with them.
     pub(crate) fn is_consistent(&self) -> bool {
         let packed = || self.offers.iter();
         let terms = packed().map(|p| (*p.handle(), p.hash()));
         let terms = terms.chain(self.refused.iter().map(|(handle, refused)| (*handle, refused.hash)));
         let names: std::collections::BTreeSet<_> = packed().map(|p| p.name()).collect();
-        self.bytes == packed().map(|p| p.size()).sum::<usize>() + self.refused.len() * size_of::<Refused>()
+        self.bytes
+            == packed().map(|p| p.size()).sum::<usize>() + self.refused.len() * size_of::<RefusedEntry>()
             && self.clashes == self.refused.values().filter(|refused| refused.clash).count()
             && self.digest == terms.fold(0, |sum: u64, (h, hash)| sum.wrapping_add(digest::term(h, hash)))
             && names.len() == self.offers.len()
-            && self.offers.names() == names.len()
+            && self.offers.name_count() == names.len()
             && self.offers.after(None).count() == names.len()
     }
 }

@@ -43,7 +43,7 @@ fn part(epoch: u64, to: u64, index: u32, last: bool, upserts: Vec<ExportSummary>
     Exports { epoch: Epoch(epoch), snapshot, ..delta(0, to, upserts, &[]) }
 }
 
-fn started(rules: ImportRules, offers: Vec<ExportSummary>) -> (Importer, CopyChange, Instant) {
+fn started(rules: ImportRules, offers: Vec<ExportSummary>) -> (Importer, ImportTableChange, Instant) {
     let now = Instant::now();
     let mut importer = Importer::new(rules);
     let change = importer.hear(now, part(1, 10, 0, true, offers)).unwrap();
@@ -52,8 +52,8 @@ fn started(rules: ImportRules, offers: Vec<ExportSummary>) -> (Importer, CopyCha
 
 impl Importer {
     /// Takes a frame of a peer with one gateway.
-    fn hear(&mut self, now: Instant, frame: Exports) -> Result<CopyChange, ImportError> {
-        self.handle_exports(now, frame, &Offers::default(), 1)
+    fn hear(&mut self, now: Instant, frame: Exports) -> Result<ImportTableChange, ImportError> {
+        self.handle_exports(now, frame, &OfferSet::default(), 1)
     }
 }
 
@@ -62,12 +62,12 @@ fn names(importer: &Importer) -> Vec<String> {
     importer.offers().iter().map(|offer| offer.service().to_owned()).collect()
 }
 
-fn changed(change: &CopyChange) -> Vec<u64> {
+fn changed(change: &ImportTableChange) -> Vec<u64> {
     change.handles.iter().map(|handle| handle.0).collect()
 }
 
-fn is_nothing(change: &CopyChange) -> bool {
-    *change == CopyChange::default()
+fn is_nothing(change: &ImportTableChange) -> bool {
+    *change == ImportTableChange::default()
 }
 
 #[test]
@@ -115,10 +115,17 @@ fn the_cap_keeps_the_lowest_handles_in_whatever_order_they_come() {
         assert!(importer.is_over_cap());
         let digest =
             |revision| ExportsDigest { epoch: Epoch(1), revision: Revision(revision), count: 9, digest: 5 };
-        assert_eq!(importer.handle_digest(now, &digest(10), true), DigestVerdict::InStep, "nothing to gain");
+        assert_eq!(importer.handle_digest(now, &digest(10), true), DigestAction::InSync, "nothing to gain");
         importer.hear(now, delta(10, 11, vec![], &[0])).unwrap();
-        assert_eq!(importer.handle_digest(now, &digest(11), true), DigestVerdict::Ask, "there is room now");
-        assert_eq!(importer.handle_digest(now + ASK_AGAIN, &digest(11), true), DigestVerdict::Wait);
+        assert_eq!(
+            importer.handle_digest(now, &digest(11), true),
+            DigestAction::RequestSnapshot,
+            "there is room now"
+        );
+        assert_eq!(
+            importer.handle_digest(now + SNAPSHOT_RETRY_INTERVAL, &digest(11), true),
+            DigestAction::Wait
+        );
     }
 }
 
@@ -172,9 +179,14 @@ fn deltas_follow_each_other_and_a_gap_asks_once() {
     let overlap = importer.hear(now, delta(11, 13, vec![offer(2, "b"), offer(3, "c")], &[])).unwrap();
     assert_eq!(changed(&overlap), [3]);
     let gap = importer.hear(now, delta(14, 15, vec![], &[2])).unwrap_err();
-    assert!(gap.ask() && !gap.is_violation());
-    assert!(!importer.hear(now, delta(15, 16, vec![], &[2])).unwrap_err().ask());
-    assert!(importer.hear(now + ASK_AGAIN, delta(16, 17, vec![], &[2])).unwrap_err().ask());
+    assert!(gap.needs_snapshot() && !gap.is_violation());
+    assert!(!importer.hear(now, delta(15, 16, vec![], &[2])).unwrap_err().needs_snapshot());
+    assert!(
+        importer
+            .hear(now + SNAPSHOT_RETRY_INTERVAL, delta(16, 17, vec![], &[2]))
+            .unwrap_err()
+            .needs_snapshot()
+    );
     assert_eq!(names(&importer), ["b", "c"]);
     let other = Exports { epoch: Epoch(2), ..delta(13, 14, vec![], &[2]) };
     assert_eq!(importer.hear(now, other).unwrap_err().reason(), "export-gap");
@@ -204,11 +216,11 @@ fn an_older_numbering_is_late_at_first_and_believed_after_a_silence() {
     let mut importer = Importer::new(rules(10));
     importer.hear(now, part(5, 10, 0, true, vec![offer(1, "a")])).unwrap();
     let old = ExportsDigest { epoch: Epoch(4), revision: Revision(99), count: 0, digest: 0 };
-    assert_eq!(importer.handle_digest(now, &old, true), DigestVerdict::Wait);
+    assert_eq!(importer.handle_digest(now, &old, true), DigestAction::Wait);
     importer.hear(now, part(4, 99, 0, true, vec![])).unwrap();
     assert_eq!(names(&importer), ["a"]);
-    let later = now + SILENT_AFTER;
-    assert_eq!(importer.handle_digest(later, &old, true), DigestVerdict::Ask);
+    let later = now + IDLE_TIMEOUT;
+    assert_eq!(importer.handle_digest(later, &old, true), DigestAction::RequestSnapshot);
     importer.hear(later, part(4, 99, 0, true, vec![])).unwrap();
     assert_eq!(importer.have(), Some((Epoch(4), Revision(99))));
 }
@@ -219,7 +231,7 @@ fn repairs_that_do_not_help_become_rare() {
     let wrong = ExportsDigest { epoch: Epoch(1), revision: Revision(10), count: 1, digest: 1 };
     let asked = (0..3600).filter(|second| {
         let now = start + Duration::from_secs(*second);
-        let ask = importer.handle_digest(now, &wrong, true) == DigestVerdict::Ask;
+        let ask = importer.handle_digest(now, &wrong, true) == DigestAction::RequestSnapshot;
         if ask {
             importer.hear(now, part(1, 10, 0, true, vec![])).unwrap();
         }
@@ -237,7 +249,11 @@ fn a_name_may_move_between_handles_and_a_clash_heals() {
     assert_eq!(clash.refusals.count, 1);
     importer.hear(now, delta(13, 14, vec![], &[2])).unwrap();
     let digest = importer.digest().unwrap();
-    assert_eq!(importer.handle_digest(now, &digest, true), DigestVerdict::Ask, "handle 3 could be taken now");
+    assert_eq!(
+        importer.handle_digest(now, &digest, true),
+        DigestAction::RequestSnapshot,
+        "handle 3 could be taken now"
+    );
 }
 
 fn any_offer() -> impl Strategy<Value = ExportSummary> {
@@ -289,7 +305,7 @@ proptest! {
             prop_assert!(importer.offers().len() <= 5);
             let mut names = std::collections::BTreeSet::new();
             for packed in importer.offers().iter() {
-                let offer = packed.open(&rules(5).peer);
+                let offer = packed.unpack(&rules(5).peer);
                 prop_assert!(names.insert(offer.name.clone()), "a name twice");
                 prop_assert!(offer.identities.iter().all(|id| id.trust_domain().as_str() == "phx.mesh"));
                 prop_assert!(offer.healthy <= offer.total);

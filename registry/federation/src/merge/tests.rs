@@ -32,11 +32,11 @@ fn peer(offer: Offer, linked_at: u64) -> PeerOffer {
     PeerOffer { offer, may_merge: true, linked_at: Revision(linked_at) }
 }
 
-fn merge(local: Option<Offer>, peers: Vec<PeerOffer>) -> (Vec<u32>, Vec<(u32, &'static str)>, Merged) {
+fn merge(local: Option<Offer>, peers: Vec<PeerOffer>) -> (Vec<u32>, Vec<(u32, &'static str)>, MergedOffers) {
     let own = offer(1, "iad/a", &[]).cluster;
     let merged = merge_offers(&"pay.shop".parse().unwrap(), &own, local, peers, &locality("iad/a"));
     let order = merged.view.offers.iter().map(|offer| offer.cluster.id.get()).collect();
-    let conflicts = merged.conflicts.iter().map(|c| (c.cluster.get(), c.why.reason())).collect();
+    let conflicts = merged.conflicts.iter().map(|c| (c.cluster.get(), c.reason.reason())).collect();
     (order, conflicts, merged)
 }
 

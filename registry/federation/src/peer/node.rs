@@ -1,21 +1,21 @@
 //! One gateway of a peer: its connections and the copy of its exports.
 
-use crate::SILENT_AFTER;
+use crate::IDLE_TIMEOUT;
 use crate::import::{ImportRules, Importer};
 use causeway_model::{Epoch, Revision};
 use std::time::{Duration, Instant};
 
 /// How long the copy of a gateway without connections is kept, so that a new connection can resume from it.
-const FORGET_AFTER: Duration = Duration::from_secs(600);
+const RETENTION: Duration = Duration::from_secs(600);
 
 #[derive(Debug)]
-pub(super) struct Node {
+pub(super) struct ImportSource {
     pub(super) importer: Importer,
     connections: usize,
     closed_at: Instant,
 }
 
-impl Node {
+impl ImportSource {
     pub(super) fn new(now: Instant, rules: ImportRules) -> Self {
         Self { importer: Importer::new(rules), connections: 0, closed_at: now }
     }
@@ -48,21 +48,21 @@ impl Node {
     }
 
     /// Until when the copy counts as what the gateway has, unless it is confirmed again.
-    pub(super) fn speaks_until(&self) -> Option<Instant> {
-        self.importer.confirmed().map(|at| at + SILENT_AFTER)
+    pub(super) fn active_until(&self) -> Option<Instant> {
+        self.importer.confirmed().map(|at| at + IDLE_TIMEOUT)
     }
 
-    pub(super) fn speaks(&self, now: Instant) -> bool {
-        self.is_open() && self.speaks_until().is_some_and(|until| now < until)
+    pub(super) fn is_active(&self, now: Instant) -> bool {
+        self.is_open() && self.active_until().is_some_and(|until| now < until)
     }
 
-    pub(super) fn is_forgotten(&self, now: Instant) -> bool {
-        !self.is_open() && now.saturating_duration_since(self.closed_at) >= FORGET_AFTER
+    pub(super) fn is_expired(&self, now: Instant) -> bool {
+        !self.is_open() && now.saturating_duration_since(self.closed_at) >= RETENTION
     }
 
     /// When time changes something; a `voice` is not forgotten.
-    pub(super) fn poll_timeout(&self, voice: bool) -> Option<Instant> {
-        let forget = (!self.is_open() && !voice).then(|| self.closed_at + FORGET_AFTER);
+    pub(super) fn poll_timeout(&self, active: bool) -> Option<Instant> {
+        let forget = (!self.is_open() && !active).then(|| self.closed_at + RETENTION);
         self.importer.poll_timeout().into_iter().chain(forget).min()
     }
 }

@@ -1,7 +1,7 @@
 mod adoption;
 
 use super::*;
-use crate::{DEFAULT_EJECT_AFTER, Exporter, SILENT_AFTER, StalePolicy};
+use crate::{DEFAULT_EJECT_AFTER, Exporter, IDLE_TIMEOUT, StaleImportPolicy};
 use causeway_model::{ClusterId, Locality};
 use causeway_wire::view::ExportSummary;
 
@@ -62,7 +62,7 @@ impl World {
         all
     }
 
-    fn digest(&mut self, node: NodeId) -> PeerDigest {
+    fn digest(&mut self, node: NodeId) -> DigestOutcome {
         self.imports.handle_digest(self.now, node, &self.exporters[&node].digest(), true)
     }
 
@@ -125,7 +125,7 @@ fn a_silent_peer_is_stale_kept_and_at_last_withdrawn() {
     world.tell(A, &[(1, 5)]);
     let change = world.pass(3);
     assert_eq!((change.staleness, world.held()), (Some(true), vec![(1, 5)]));
-    assert_eq!(world.imports.stale_for(world.now), Some(SILENT_AFTER));
+    assert_eq!(world.imports.stale_for(world.now), Some(IDLE_TIMEOUT));
     world.pass(3600);
     assert_eq!(world.held(), [(1, 5)]);
     let silent = world.imports.stale_for(world.now);
@@ -152,7 +152,7 @@ fn what_came_of_a_gateway_that_died_earlier_does_not_come_back() {
     world.pass(60);
     assert_eq!(world.held(), [(2, 5)]);
     world.open(A);
-    world.imports.handle_heard(world.now);
+    world.imports.handle_activity(world.now);
     assert_eq!(world.held(), [(2, 5)], "its copy is not confirmed yet");
     world.tell(A, &[(2, 6)]);
     assert_eq!(world.held(), [(2, 6)]);
@@ -181,7 +181,7 @@ fn a_peer_that_was_restored_from_a_backup_takes_its_exports_back() {
     world.tell(c, &backup);
     assert!(world.exporters[&c].position() < world.exporters[&A].position());
     world.pass(10);
-    assert_eq!(world.digest(c).verdict, DigestVerdict::InStep);
+    assert_eq!(world.digest(c).action, DigestAction::InSync);
     assert_eq!(world.held(), backup, "nothing of the lost gateways is left");
     world.tell(c, &[(2, 5)]);
     assert_eq!(world.held(), [(2, 5)]);
@@ -216,7 +216,7 @@ fn the_gateways_of_a_peer_are_bounded() {
 }
 
 /// A peer with two services that falls silent, under `stale`.
-fn stale_world(stale: StalePolicy) -> World {
+fn stale_world(stale: StaleImportPolicy) -> World {
     let mut world = World::new();
     world.imports.set_rules(world.now, ImportRules { stale, ..rules() });
     world.open(A);
@@ -226,7 +226,7 @@ fn stale_world(stale: StalePolicy) -> World {
 
 #[test]
 fn imports_of_a_silent_peer_are_ejected_after_a_time_and_back_at_once() {
-    let mut world = stale_world(StalePolicy::EjectAfter(DEFAULT_EJECT_AFTER));
+    let mut world = stale_world(StaleImportPolicy::EjectAfter(DEFAULT_EJECT_AFTER));
     let change = world.pass(29);
     assert_eq!((change.staleness, change.changed.len(), world.held().len()), (Some(true), 0, 2));
     let change = world.pass(1);
@@ -234,30 +234,26 @@ fn imports_of_a_silent_peer_are_ejected_after_a_time_and_back_at_once() {
     assert!(world.imports.is_withheld() && world.imports.is_empty() && world.held().is_empty());
     assert!(world.imports.by_name(&"s1.shop".parse().unwrap()).is_none());
     assert!(world.imports.by_handle(ServiceHandle(1)).is_none());
-    assert_eq!(world.imports.remembered(None).count(), 2);
+    assert_eq!(world.imports.retained(None).count(), 2);
     assert_eq!(world.imports.stale_for(world.now), Some(DEFAULT_EJECT_AFTER));
     // any frame: no exports, no digest
-    let change = world.imports.handle_heard(world.now);
+    let change = world.imports.handle_activity(world.now);
     assert_eq!((change.changed.len(), change.staleness, world.held().len()), (2, Some(false), 2));
-    assert!(world.imports.handle_heard(world.now).is_empty());
+    assert!(world.imports.handle_activity(world.now).is_empty());
     world.pass(24 * 3600);
-    assert_eq!(
-        (world.imports.remembered(None).count(), world.imports.poll_timeout()),
-        (0, None),
-        "withdrawn"
-    );
+    assert_eq!((world.imports.retained(None).count(), world.imports.poll_timeout()), (0, None), "withdrawn");
 }
 
 #[test]
 fn imports_of_a_silent_peer_are_fenced_at_once() {
-    let mut world = stale_world(StalePolicy::Fence);
+    let mut world = stale_world(StaleImportPolicy::Fence);
     let change = world.pass(3);
     assert_eq!((change.staleness, change.changed.len(), world.held().len()), (Some(true), 2, 0));
     assert_eq!(world.digest(A).change.changed.len(), 2);
     let change = world.imports.handle_closed(world.now, A);
     assert_eq!((change.staleness, change.changed.len(), world.held().len()), (Some(true), 2, 0), "closed");
     world.open(A);
-    let change = world.imports.handle_heard(world.now);
+    let change = world.imports.handle_activity(world.now);
     assert_eq!((change.staleness, world.held().len()), (None, 0), "the second silence is damped");
     world.pass(1);
     assert_eq!(world.held().len(), 2);
@@ -265,10 +261,10 @@ fn imports_of_a_silent_peer_are_fenced_at_once() {
 
 #[test]
 fn what_changes_while_imports_are_withheld_is_told_when_they_are_back() {
-    let mut world = stale_world(StalePolicy::Fence);
+    let mut world = stale_world(StaleImportPolicy::Fence);
     world.open(B);
     world.pass(3);
-    world.imports.handle_heard(world.now);
+    world.imports.handle_activity(world.now);
     world.pass(3);
     assert!(world.imports.is_withheld());
     // B is heard while the second silence is still damped
@@ -281,17 +277,17 @@ fn what_changes_while_imports_are_withheld_is_told_when_they_are_back() {
 
 #[test]
 fn the_policy_can_change_while_the_peer_is_silent() {
-    let mut world = stale_world(StalePolicy::ServeLast);
+    let mut world = stale_world(StaleImportPolicy::ServeLast);
     world.pass(10);
     let mut set = |stale| {
         let change = world.imports.set_rules(world.now, ImportRules { stale, ..rules() });
         (change.changed.len(), world.imports.len())
     };
-    assert_eq!(set(StalePolicy::Fence), (2, 0));
-    assert_eq!(set(StalePolicy::EjectAfter(Duration::from_secs(5))), (0, 0));
-    assert_eq!(set(StalePolicy::EjectAfter(Duration::from_secs(20))), (2, 2));
-    assert_eq!(set(StalePolicy::EjectAfter(Duration::from_secs(10))), (2, 0));
-    assert_eq!(set(StalePolicy::ServeLast), (2, 2));
+    assert_eq!(set(StaleImportPolicy::Fence), (2, 0));
+    assert_eq!(set(StaleImportPolicy::EjectAfter(Duration::from_secs(5))), (0, 0));
+    assert_eq!(set(StaleImportPolicy::EjectAfter(Duration::from_secs(20))), (2, 2));
+    assert_eq!(set(StaleImportPolicy::EjectAfter(Duration::from_secs(10))), (2, 0));
+    assert_eq!(set(StaleImportPolicy::ServeLast), (2, 2));
 }
 
 #[test]

@@ -18,12 +18,12 @@ fn routes(paths: &[&[u32]]) -> Routes {
     Routes { transit: true, paths: paths.iter().map(|ids| path(ids)).collect() }
 }
 
-const B1: Speaker = (NodeId(1), 1);
-const B2: Speaker = (NodeId(2), 2);
+const B1: TransitSessionId = (NodeId(1), 1);
+const B2: TransitSessionId = (NodeId(2), 2);
 
 /// Cluster 1, connected with two gateways of cluster 2.
-fn routing(said: [&Routes; 2]) -> Routing {
-    let mut routing = Routing::new(cluster(1));
+fn routing(said: [&Routes; 2]) -> TransitRib {
+    let mut routing = TransitRib::new(cluster(1));
     for (speaker, said) in [B1, B2].into_iter().zip(said) {
         routing.open(cluster(2), speaker);
         routing.handle_routes(cluster(2), speaker, said);
@@ -31,7 +31,7 @@ fn routing(said: [&Routes; 2]) -> Routing {
     routing
 }
 
-fn nodes(plan: &Plan, to: u32) -> Vec<u64> {
+fn nodes(plan: &TransitPlan, to: u32) -> Vec<u64> {
     plan.routes
         .get(&cluster(to))
         .map(|route| route.nodes.iter().map(|node| node.0).collect())
@@ -60,7 +60,7 @@ fn nonsense_is_refused_and_counted_and_a_way_back_is_left_out() {
     assert_eq!(known, [2, 3, 8]);
     assert_eq!(plan.routes[&cluster(3)].path, path(&[2, 3]).clusters);
     let many: Vec<TransitPath> = (0..300).map(|i| path(&[2, 100 + i])).collect();
-    let mut flooded = Routing::new(cluster(1));
+    let mut flooded = TransitRib::new(cluster(1));
     flooded.open(cluster(2), B1);
     flooded.handle_routes(cluster(2), B1, &Routes { transit: true, paths: many });
     assert_eq!((flooded.refused(), flooded.plan(&set(&[2]), &set(&[2])).routes.len()), (44, MAX_PATHS + 1));
@@ -70,11 +70,11 @@ fn nonsense_is_refused_and_counted_and_a_way_back_is_left_out() {
 fn both_ends_must_agree_and_the_way_must_be_open() {
     let said = routes(&[&[2, 3]]);
     let mut routing = routing([&said, &said]);
-    let used = |routing: &Routing, on: &[u32], up: &[u32]| routing.plan(&set(on), &set(up)).routes.len();
+    let used = |routing: &TransitRib, on: &[u32], up: &[u32]| routing.plan(&set(on), &set(up)).routes.len();
     assert_eq!(used(&routing, &[2], &[2]), 2);
     assert_eq!(used(&routing, &[], &[2]), 0, "off here");
     assert_eq!(used(&routing, &[2], &[]), 0, "it does not answer");
-    assert_eq!(routing.plan(&set(&[]), &set(&[2])), Plan::default());
+    assert_eq!(routing.plan(&set(&[]), &set(&[2])), TransitPlan::default());
     assert_eq!(routing.plan(&set(&[2]), &set(&[])).origins[&cluster(2)], set(&[2, 3]));
     for speaker in [B1, B2] {
         routing.handle_routes(cluster(2), speaker, &Routes { transit: false, ..said.clone() });
@@ -86,7 +86,7 @@ fn both_ends_must_agree_and_the_way_must_be_open() {
 #[test]
 fn only_the_gateways_that_go_the_best_way_are_used() {
     let mut routing = routing([&routes(&[&[2, 3]]), &routes(&[&[2, 4, 3]])]);
-    let plan = |routing: &Routing| routing.plan(&set(&[2]), &set(&[2]));
+    let plan = |routing: &TransitRib| routing.plan(&set(&[2]), &set(&[2]));
     assert_eq!((nodes(&plan(&routing), 3), nodes(&plan(&routing), 2)), (vec![1], vec![1, 2]));
     // two connections with one gateway: it counts until the last has ended
     routing.open(cluster(2), (NodeId(1), 9));
@@ -109,33 +109,33 @@ fn a_neighbour_is_told_no_way_through_itself() {
     routing.open(cluster(4), (NodeId(1), 3));
     routing.handle_routes(cluster(4), (NodeId(1), 3), &routes(&[&[4, 5, 6, 7]]));
     let on = set(&[2, 4]);
-    let told = routing.plan(&on, &on).told;
+    let told = routing.plan(&on, &on).advertised;
     assert_eq!(told[&cluster(2)].paths, [path(&[1, 4])], "and none that is longer than an envelope goes");
     assert_eq!(told[&cluster(4)].paths, [path(&[1, 2]), path(&[1, 2, 3])]);
 }
 
 #[test]
 fn what_a_message_takes_back_is_told_from_what_it_adds() {
-    let mut routing = Routing::new(cluster(1));
+    let mut routing = TransitRib::new(cluster(1));
     routing.open(cluster(2), B1);
     let mut hear = |said: &Routes| routing.handle_routes(cluster(2), B1, said);
-    assert_eq!(hear(&routes(&[&[2, 3]])), News::More);
-    assert_eq!(hear(&routes(&[&[2, 3], &[2, 4]])), News::More);
-    assert_eq!(hear(&routes(&[&[2, 4], &[2, 3]])), News::Nothing);
-    assert_eq!(hear(&routes(&[&[2, 5, 3], &[2, 4]])), News::Less);
-    assert_eq!(hear(&routes(&[&[2, 4]])), News::Less);
-    assert_eq!(hear(&Routes { transit: false, ..routes(&[&[2, 4]]) }), News::Less);
-    assert_eq!(hear(&routes(&[&[2, 9]])), News::More, "nothing of it stood");
+    assert_eq!(hear(&routes(&[&[2, 3]])), RoutesChange::Added);
+    assert_eq!(hear(&routes(&[&[2, 3], &[2, 4]])), RoutesChange::Added);
+    assert_eq!(hear(&routes(&[&[2, 4], &[2, 3]])), RoutesChange::Unchanged);
+    assert_eq!(hear(&routes(&[&[2, 5, 3], &[2, 4]])), RoutesChange::Withdrawn);
+    assert_eq!(hear(&routes(&[&[2, 4]])), RoutesChange::Withdrawn);
+    assert_eq!(hear(&Routes { transit: false, ..routes(&[&[2, 4]]) }), RoutesChange::Withdrawn);
+    assert_eq!(hear(&routes(&[&[2, 9]])), RoutesChange::Added, "nothing of it stood");
     assert_eq!(
         routing.handle_routes(cluster(2), B2, &routes(&[&[2, 9]])),
-        News::Nothing,
+        RoutesChange::Unchanged,
         "it is not connected"
     );
 }
 
 #[test]
 fn a_neighbour_reaches_so_many_clusters_at_most_over_however_many_connections() {
-    let mut routing = Routing::new(cluster(1));
+    let mut routing = TransitRib::new(cluster(1));
     for session in 0..4u32 {
         let speaker = (NodeId(u64::from(session)), u64::from(session));
         let paths = (0..200).map(|i| path(&[2, 1000 * (session + 1) + i])).collect();
@@ -149,7 +149,7 @@ fn a_neighbour_reaches_so_many_clusters_at_most_over_however_many_connections() 
 
 #[test]
 fn a_neighbour_that_reaches_everybody_does_not_crowd_out_the_others() {
-    let mut routing = Routing::new(cluster(1));
+    let mut routing = TransitRib::new(cluster(1));
     let neighbours = [(2, 100..400), (3, 1000..1010), (4, 2000..2300)];
     for (id, reached) in neighbours.clone() {
         let paths = reached.map(|to| path(&[id, to])).collect();
@@ -159,7 +159,7 @@ fn a_neighbour_that_reaches_everybody_does_not_crowd_out_the_others() {
     routing.open(cluster(5), B1);
     routing.handle_routes(cluster(5), B1, &routes(&[]));
     let all = set(&[2, 3, 4, 5]);
-    let told = &routing.plan(&all, &all).told[&cluster(5)].paths;
+    let told = &routing.plan(&all, &all).advertised[&cluster(5)].paths;
     let through = |id| told.iter().filter(|path| path.clusters[1] == cluster(id)).count();
     assert_eq!((told.len(), through(3)), (MAX_PATHS, 11));
     assert!(through(2).abs_diff(through(4)) <= 1, "{} {}", through(2), through(4));
@@ -168,7 +168,7 @@ fn a_neighbour_that_reaches_everybody_does_not_crowd_out_the_others() {
 
 /// Clusters that tell each other of their paths over links that come and go.
 struct World {
-    clusters: Vec<Routing>,
+    clusters: Vec<TransitRib>,
     edges: BTreeMap<(usize, usize), Edge>,
     sessions: u64,
 }
@@ -184,7 +184,7 @@ struct Edge {
 
 impl World {
     fn new(count: usize, edges: &BTreeSet<(usize, usize)>) -> Self {
-        let clusters = (0..count).map(|i| Routing::new(Self::id(i))).collect();
+        let clusters = (0..count).map(|i| TransitRib::new(Self::id(i))).collect();
         let mut world = Self {
             clusters,
             edges: edges.iter().map(|&edge| (edge, Edge::default())).collect(),
@@ -213,7 +213,7 @@ impl World {
         }
     }
 
-    fn plan(&self, at: usize) -> Plan {
+    fn plan(&self, at: usize) -> TransitPlan {
         let open = self.edges.iter().filter(|(_, edge)| edge.up);
         let others = open.filter_map(|(&(a, b), _)| match at {
             _ if at == a => Some(Self::id(b)),
@@ -226,10 +226,10 @@ impl World {
 
     /// Everybody says what it has not said yet.
     fn speak(&mut self) {
-        let plans: Vec<Plan> = (0..self.clusters.len()).map(|at| self.plan(at)).collect();
+        let plans: Vec<TransitPlan> = (0..self.clusters.len()).map(|at| self.plan(at)).collect();
         for (&(a, b), edge) in self.edges.iter_mut().filter(|(_, edge)| edge.up) {
             for (way, (from, to)) in [(a, b), (b, a)].into_iter().enumerate() {
-                let told = &plans[from].told[&Self::id(to)];
+                let told = &plans[from].advertised[&Self::id(to)];
                 if edge.told[way].as_ref() != Some(told) {
                     edge.told[way] = Some(told.clone());
                     edge.queues[way].push_back(told.clone());
@@ -317,7 +317,7 @@ proptest! {
             world.set(*which.get(&all), up);
         }
         world.settle(&picks);
-        let plans: Vec<Plan> = (0..count).map(|at| world.plan(at)).collect();
+        let plans: Vec<TransitPlan> = (0..count).map(|at| world.plan(at)).collect();
         for from in 0..count {
             let distances = world.distances(from);
             let within: BTreeSet<ClusterId> = distances

@@ -1,12 +1,12 @@
 //! Questions about the merged view and the siblings.
 
-use super::Presence;
-use crate::{Counters, Incarnation, PeerStatus, Row, WorkloadView};
+use super::PresenceTracker;
+use crate::{Incarnation, PresenceCounters, SiblingPresenceStatus, WorkloadPresence, WorkloadRow};
 use causeway_model::{NodeId, ServiceName, WorkloadId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-impl Presence {
+impl PresenceTracker {
     /// This gateway.
     pub fn node(&self) -> NodeId {
         self.node
@@ -18,17 +18,18 @@ impl Presence {
     }
 
     /// What the gateways together say of a workload; nothing once it is gone.
-    pub fn get(&self, workload: WorkloadId) -> Option<WorkloadView<'_>> {
+    pub fn get(&self, workload: WorkloadId) -> Option<WorkloadPresence<'_>> {
         self.view.get(workload)
     }
 
-    /// Whether the workload is not gone. True also in the grace of a dead gateway, when [`WorkloadView::alive`] is false.
+    /// Whether the workload is not gone. True also in the grace of a dead gateway, when
+    /// [`WorkloadPresence::alive`] is false.
     pub fn is_alive(&self, workload: WorkloadId) -> bool {
         self.view.contains(workload)
     }
 
     /// All workloads that are not gone, in ascending order.
-    pub fn workloads(&self) -> impl Iterator<Item = WorkloadView<'_>> {
+    pub fn workloads(&self) -> impl Iterator<Item = WorkloadPresence<'_>> {
         self.view.workloads()
     }
 
@@ -50,7 +51,7 @@ impl Presence {
     }
 
     /// The rows of the workloads that serve a service, whatever their health, in ascending order of the workloads.
-    pub fn endpoints(&self, service: &ServiceName) -> impl Iterator<Item = &Arc<Row>> {
+    pub fn endpoints(&self, service: &ServiceName) -> impl Iterator<Item = &Arc<WorkloadRow>> {
         self.view.endpoints(service)
     }
 
@@ -71,7 +72,7 @@ impl Presence {
     }
 
     /// The rows that this gateway owns, in ascending order of the workloads.
-    pub fn local_rows(&self) -> impl Iterator<Item = &Arc<Row>> {
+    pub fn local_rows(&self) -> impl Iterator<Item = &Arc<WorkloadRow>> {
         self.own.rows()
     }
 
@@ -81,12 +82,12 @@ impl Presence {
     }
 
     /// The siblings, in ascending order.
-    pub fn peers(&self) -> impl Iterator<Item = PeerStatus> {
-        self.peers.values().map(super::Peer::status)
+    pub fn peers(&self) -> impl Iterator<Item = SiblingPresenceStatus> {
+        self.peers.values().map(super::PresenceSibling::status)
     }
 
     /// What was counted since the start.
-    pub fn counters(&self) -> Counters {
+    pub fn counters(&self) -> PresenceCounters {
         self.counters
     }
 }

@@ -13,29 +13,29 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-fn core(node: NodeId, now: Instant) -> Presence {
-    Presence::new(node, Incarnation(1), PresenceConfig::default(), now)
+fn core(node: NodeId, now: Instant) -> PresenceTracker {
+    PresenceTracker::new(node, Incarnation(1), PresenceConfig::default(), now)
 }
 
 /// Calls timeouts when they are due, as a driver does.
-fn advance(core: &mut Presence, until: Instant) {
+fn advance(core: &mut PresenceTracker, until: Instant) {
     while let Some(due) = core.poll_timeout().filter(|&due| due <= until) {
         core.handle_timeout(due);
     }
 }
 
-fn events(core: &mut Presence) -> Vec<Event> {
+fn events(core: &mut PresenceTracker) -> Vec<PresenceEvent> {
     std::iter::from_fn(|| core.poll_event()).collect()
 }
 
-fn of_workloads(core: &mut Presence) -> Vec<Event> {
+fn of_workloads(core: &mut PresenceTracker) -> Vec<PresenceEvent> {
     let mut events = events(core);
-    events.retain(|event| !matches!(event, Event::ServiceChanged(_)));
+    events.retain(|event| !matches!(event, PresenceEvent::ServiceChanged(_)));
     events
 }
 
 /// Carries messages between cores until none is left.
-fn exchange(now: Instant, cores: &mut [&mut Presence]) {
+fn exchange(now: Instant, cores: &mut [&mut PresenceTracker]) {
     loop {
         let mut sent = Vec::new();
         for core in cores.iter_mut() {
@@ -53,19 +53,25 @@ fn exchange(now: Instant, cores: &mut [&mut Presence]) {
     }
 }
 
-fn hello(incarnation: u64) -> Message {
-    Message::Hello { incarnation: Incarnation(incarnation), version: 0, digest: TableDigest::default() }
+fn hello(incarnation: u64) -> PresenceMessage {
+    PresenceMessage::Hello {
+        incarnation: Incarnation(incarnation),
+        version: 0,
+        digest: TableDigest::default(),
+    }
 }
 
-fn deltas(incarnation: u64, from: u64, rows: Vec<Row>) -> Message {
+fn deltas(incarnation: u64, from: u64, rows: Vec<WorkloadRow>) -> PresenceMessage {
     let to = from + rows.len() as u64;
-    let number = |(i, row): (usize, Row)| RowChange::Up(Arc::new(Row { seq: from + 1 + i as u64, ..row }));
+    let number = |(i, row): (usize, WorkloadRow)| {
+        RowChange::Up(Arc::new(WorkloadRow { seq: from + 1 + i as u64, ..row }))
+    };
     let changes = rows.into_iter().enumerate().map(number).collect();
-    Message::Deltas { incarnation: Incarnation(incarnation), from, to, changes }
+    PresenceMessage::Deltas { incarnation: Incarnation(incarnation), from, to, changes }
 }
 
-fn heartbeat(incarnation: u64, version: u64) -> Message {
-    Message::Heartbeat { incarnation: Incarnation(incarnation), version }
+fn heartbeat(incarnation: u64, version: u64) -> PresenceMessage {
+    PresenceMessage::Heartbeat { incarnation: Incarnation(incarnation), version }
 }
 
 #[test]
@@ -74,13 +80,13 @@ fn a_silent_workload_is_gone_after_its_lease_and_a_heard_one_stays() {
     let mut core = core(A, start);
     core.handle_attach(start, row(1, &["a.b"])).unwrap();
     core.handle_attach(start, row(2, &["a.b"])).unwrap();
-    assert_eq!(of_workloads(&mut core), [Event::Up(WorkloadId(1)), Event::Up(WorkloadId(2))]);
+    assert_eq!(of_workloads(&mut core), [PresenceEvent::Up(WorkloadId(1)), PresenceEvent::Up(WorkloadId(2))]);
     for step in 1..=10 {
         core.handle_seen(start + ms(150 * step), WorkloadId(1));
         advance(&mut core, start + ms(150 * step));
     }
     advance(&mut core, start + ms(1550));
-    assert_eq!(of_workloads(&mut core), [Event::Gone(WorkloadId(2))]);
+    assert_eq!(of_workloads(&mut core), [PresenceEvent::Gone(WorkloadId(2))]);
     assert!(core.is_alive(WorkloadId(1)));
     assert_eq!(core.counters().expired_leases, 1);
 }
@@ -110,7 +116,10 @@ fn health_changes_the_counts_of_that_service_only() {
     core.handle_health(later, WorkloadId(1), &a_b, Health::Unhealthy);
     core.handle_health(start, WorkloadId(1), &"e.f".parse().unwrap(), Health::Unhealthy);
     core.handle_health(start, WorkloadId(9), &a_b, Health::Unhealthy);
-    assert_eq!(events(&mut core), [Event::Changed(WorkloadId(1)), Event::ServiceChanged(a_b.clone())]);
+    assert_eq!(
+        events(&mut core),
+        [PresenceEvent::Changed(WorkloadId(1)), PresenceEvent::ServiceChanged(a_b.clone())]
+    );
     assert_eq!((core.counts(&a_b), core.counts(&c_d)), ((0, 1), (1, 1)));
     core.handle_health(start, WorkloadId(1), &a_b, Health::Unhealthy);
     assert_eq!((events(&mut core), core.version()), (vec![], 2));
@@ -126,16 +135,16 @@ fn a_workload_that_moves_between_gateways_does_not_flap() {
     a.handle_attach(start, row(1, &["a.b"])).unwrap();
     exchange(start, &mut [&mut a, &mut b, &mut c]);
     for core in [&mut a, &mut b, &mut c] {
-        assert_eq!(of_workloads(core), [Event::Up(WorkloadId(1))]);
+        assert_eq!(of_workloads(core), [PresenceEvent::Up(WorkloadId(1))]);
         assert_eq!(core.gateway_of(WorkloadId(1)), Some(A));
     }
     b.handle_attach(start, row(1, &["a.b"])).unwrap();
     exchange(start, &mut [&mut a, &mut b, &mut c]);
     let later = start + ms(10);
-    a.handle_goodbye(later, WorkloadId(1));
+    a.handle_deregister(later, WorkloadId(1));
     exchange(later, &mut [&mut a, &mut b, &mut c]);
     for core in [&mut a, &mut b, &mut c] {
-        assert_eq!(events(core), [Event::Changed(WorkloadId(1))]);
+        assert_eq!(events(core), [PresenceEvent::Changed(WorkloadId(1))]);
         assert_eq!(core.gateway_of(WorkloadId(1)), Some(B));
         assert_eq!(core.counts(&"a.b".parse().unwrap()), (1, 1));
     }
@@ -230,7 +239,10 @@ fn a_gateway_that_is_cut_off_itself_calls_nobody_gone() {
     }
     events(&mut core);
     advance(&mut core, at(60_000));
-    assert_eq!(of_workloads(&mut core).iter().filter(|event| matches!(event, Event::Gone(_))).count(), 0);
+    assert_eq!(
+        of_workloads(&mut core).iter().filter(|event| matches!(event, PresenceEvent::Gone(_))).count(),
+        0
+    );
     assert_eq!(core.counts(&"a.b".parse().unwrap()), (6, 6));
 
     // one comes here, and goes: then it is gone, whatever the silent ones said of it once
@@ -239,7 +251,7 @@ fn a_gateway_that_is_cut_off_itself_calls_nobody_gone() {
         core.handle_seen(at(60_000 + 100 * step), WorkloadId(1));
         advance(&mut core, at(60_000 + 100 * step));
     }
-    core.handle_goodbye(at(67_000), WorkloadId(1));
+    core.handle_deregister(at(67_000), WorkloadId(1));
     assert!(!core.is_alive(WorkloadId(1)) && core.is_alive(WorkloadId(2)));
 
     // one that was heard here long after them is gone when it falls silent, as if it had said goodbye
@@ -253,10 +265,10 @@ fn a_gateway_that_is_cut_off_itself_calls_nobody_gone() {
     advance(&mut core, at(70_000));
     core.handle_peer_up(at(70_000), B);
     let digest = TableDigest::default();
-    let back = Message::Hello { incarnation: Incarnation(1), version: 3, digest };
+    let back = PresenceMessage::Hello { incarnation: Incarnation(1), version: 3, digest };
     core.handle_message(at(70_000), B, back).unwrap();
     let asked = std::iter::from_fn(|| core.poll_transmit_to(B))
-        .any(|message| matches!(message, Message::SnapshotRequest { .. }));
+        .any(|message| matches!(message, PresenceMessage::SnapshotRequest { .. }));
     assert!(asked, "its rows were held and are not its word any more");
     core.handle_message(at(70_000), B, deltas(1, 0, vec![row(1, &[]), row(2, &["a.b"]), row(3, &["a.b"])]))
         .unwrap();
@@ -301,7 +313,7 @@ fn a_workload_id_cannot_be_taken_over_by_another_identity() {
     core.handle_message(start, B, deltas(1, 0, vec![row(2, &[])])).unwrap();
     let thief = "spiffe://iad.mesh/ns/shop/sa/thief";
     for workload in [1, 2] {
-        let stolen = Row { identity: thief.parse().unwrap(), ..row(workload, &[]) };
+        let stolen = WorkloadRow { identity: thief.parse().unwrap(), ..row(workload, &[]) };
         assert_eq!(core.handle_attach(start, stolen).unwrap_err().reason(), "workload_id_taken");
     }
 }
@@ -313,7 +325,7 @@ fn twenty_thousand_workloads_reach_a_gateway_that_comes_late() {
     for w in 0..20_000 {
         a.handle_attach(start, row(w, &["a.b"])).unwrap();
     }
-    (0..9000).for_each(|w| a.handle_goodbye(start, WorkloadId(w)));
+    (0..9000).for_each(|w| a.handle_deregister(start, WorkloadId(w)));
     a.handle_peer_up(start, B);
     b.handle_peer_up(start, A);
     exchange(start, &mut [&mut a, &mut b]);
@@ -330,7 +342,7 @@ fn twenty_thousand_workloads_reach_a_gateway_that_comes_late() {
 fn limits_hold_for_local_workloads_and_for_siblings() {
     let start = Instant::now();
     let config = PresenceConfig { max_rows: 5, max_rows_per_gateway: 3, ..PresenceConfig::default() };
-    let mut core = Presence::new(A, Incarnation(1), config, start);
+    let mut core = PresenceTracker::new(A, Incarnation(1), config, start);
     for peer in [B, C] {
         core.handle_peer_up(start, peer);
         let rows = (1..=10).map(|i| row(i + 100 * peer.0, &[])).collect();
@@ -349,7 +361,7 @@ fn a_row_as_large_as_may_be_is_exchanged_with_all_the_keys_that_it_comes_to_have
     let (mut a, mut b) = (core(A, start), core(B, start));
     a.handle_peer_up(start, B);
     b.handle_peer_up(start, A);
-    a.handle_attach(start, Row { svid_key: [9; 32], ..crate::row::tests::largest(1) }).unwrap();
+    a.handle_attach(start, WorkloadRow { svid_key: [9; 32], ..crate::row::tests::largest(1) }).unwrap();
     a.handle_attach(start, row(2, &["a.b"])).unwrap();
     for key in 1..=3 {
         a.handle_renewed(start, WorkloadId(1), [key; 32]);
@@ -359,7 +371,7 @@ fn a_row_as_large_as_may_be_is_exchanged_with_all_the_keys_that_it_comes_to_have
     let mut c = core(C, start);
     c.handle_peer_up(start, A);
     a.handle_peer_up(start, C);
-    let ask = Message::SnapshotRequest { incarnation: Incarnation(1), have: 0, full: true };
+    let ask = PresenceMessage::SnapshotRequest { incarnation: Incarnation(1), have: 0, full: true };
     a.handle_message(start, C, ask).unwrap();
     exchange(start, &mut [&mut a, &mut c]);
     for core in [&mut b, &mut c] {
@@ -375,15 +387,15 @@ fn a_row_that_breaks_a_limit_does_not_keep_those_beside_it_out() {
     let start = Instant::now();
     let mut core = core(A, start);
     core.handle_peer_up(start, B);
-    let bad = |workload| Row { release: "x".repeat(65), ..row(workload, &["a.b"]) };
+    let bad = |workload| WorkloadRow { release: "x".repeat(65), ..row(workload, &["a.b"]) };
     core.handle_message(start, B, deltas(1, 0, vec![row(1, &["a.b"]), row(2, &["a.b"])])).unwrap();
     core.handle_message(start, B, deltas(1, 2, vec![bad(1), row(3, &["a.b"]), bad(4)])).unwrap();
-    let held = |core: &Presence| core.workloads().map(|view| view.row.workload.0).collect::<Vec<_>>();
+    let held = |core: &PresenceTracker| core.workloads().map(|view| view.row.workload.0).collect::<Vec<_>>();
     assert_eq!(held(&core), [1, 2, 3], "of a workload that was known, what was known stays");
     assert_eq!((core.counters().bad_rows, core.counters().rejected_messages), (2, 0));
     assert_eq!(core.take_bad_row(B).unwrap().reason(), "bad_text");
-    let at = |seq, row: Row| Arc::new(Row { seq, ..row });
-    let snapshot = Message::Snapshot {
+    let at = |seq, row: WorkloadRow| Arc::new(WorkloadRow { seq, ..row });
+    let snapshot = PresenceMessage::Snapshot {
         incarnation: Incarnation(1),
         version: 7,
         part: 0,
@@ -395,7 +407,8 @@ fn a_row_that_breaks_a_limit_does_not_keep_those_beside_it_out() {
     assert_eq!((core.counters().bad_rows, core.take_bad_row(B)), (4, None), "it is told once");
     let gone = vec![RowChange::Gone { workload: WorkloadId(1), seq: 8 }];
     let incarnation = Incarnation(1);
-    core.handle_message(start, B, Message::Deltas { incarnation, from: 7, to: 8, changes: gone }).unwrap();
+    core.handle_message(start, B, PresenceMessage::Deltas { incarnation, from: 7, to: 8, changes: gone })
+        .unwrap();
     assert_eq!(held(&core), [3, 5]);
     core.handle_message(start, B, deltas(2, 0, vec![bad(1)])).unwrap();
     assert!(core.take_bad_row(B).is_some(), "another process may be of another release");
@@ -409,7 +422,7 @@ fn a_sibling_whose_digest_never_fits_is_asked_ever_more_rarely() {
     let lie = TableDigest { count: 1, hash: 1 };
     for step in 0..6000 {
         let now = start + ms(10 * step);
-        let digest = Message::Digest { incarnation: Incarnation(1), version: 0, digest: lie };
+        let digest = PresenceMessage::Digest { incarnation: Incarnation(1), version: 0, digest: lie };
         core.handle_message(now, B, digest).unwrap();
         advance(&mut core, now);
         while core.poll_transmit().is_some() {}
@@ -421,7 +434,7 @@ fn a_sibling_whose_digest_never_fits_is_asked_ever_more_rarely() {
 fn a_talkative_sibling_does_not_starve_another() {
     let start = Instant::now();
     let config = PresenceConfig { max_rows_per_message: 1, ..PresenceConfig::default() };
-    let mut core = Presence::new(A, Incarnation(1), config, start);
+    let mut core = PresenceTracker::new(A, Incarnation(1), config, start);
     [B, C].into_iter().for_each(|peer| core.handle_peer_up(start, peer));
     (1..=3).for_each(|w| core.handle_attach(start, row(w, &[])).unwrap());
     let to: Vec<u64> = std::iter::from_fn(|| core.poll_transmit()).map(|(to, _)| to.0).collect();
@@ -435,7 +448,7 @@ fn the_keys_of_a_workload_are_those_that_any_gateway_knows() {
     let (mut a, mut b) = (core(A, start), core(B, start));
     a.handle_peer_up(start, B);
     b.handle_peer_up(start, A);
-    let (w, at) = (WorkloadId(1), |key: u8| Row { svid_key: [key; 32], ..row(1, &["a.b"]) });
+    let (w, at) = (WorkloadId(1), |key: u8| WorkloadRow { svid_key: [key; 32], ..row(1, &["a.b"]) });
     a.handle_attach(start, at(1)).unwrap();
     b.handle_attach(start, at(1)).unwrap();
     exchange(start, &mut [&mut a, &mut b]);
@@ -448,7 +461,7 @@ fn the_keys_of_a_workload_are_those_that_any_gateway_knows() {
     assert_eq!(a.version(), 2);
     exchange(later, &mut [&mut a, &mut b]);
     assert_eq!(b.get(w).unwrap().row.svid_key, [1; 32], "b's own row");
-    let keys = |core: &Presence| core.svid_keys(w).into_iter().map(|key| key[0]).collect::<Vec<u8>>();
+    let keys = |core: &PresenceTracker| core.svid_keys(w).into_iter().map(|key| key[0]).collect::<Vec<u8>>();
     assert_eq!((keys(&a), keys(&b), events(&mut b)), (vec![1, 2], vec![1, 2], vec![]));
     // what it registers anew over the older connection brings no key back as the newest, and loses none
     a.handle_attach(later, row(1, &["a.b"])).unwrap();
@@ -459,7 +472,7 @@ fn the_keys_of_a_workload_are_those_that_any_gateway_knows() {
     a.handle_peer_up(later, C);
     exchange(later, &mut [&mut a, &mut c]);
     c.handle_attach(later, at(2)).unwrap();
-    a.handle_goodbye(later, w);
+    a.handle_deregister(later, w);
     exchange(later, &mut [&mut a, &mut c]);
     assert_eq!(keys(&c), [1, 2]);
     // the newest are kept
@@ -469,7 +482,7 @@ fn the_keys_of_a_workload_are_those_that_any_gateway_knows() {
 
 fn any_change() -> impl Strategy<Value = RowChange> {
     let up = (0u64..6, 0u64..12, any::<bool>(), any::<bool>()).prop_map(|(workload, seq, attached, sick)| {
-        let mut row = Row { seq, attached, ..row(workload, &["a.b"]) };
+        let mut row = WorkloadRow { seq, attached, ..row(workload, &["a.b"]) };
         row.release = if sick { "x".repeat(65) } else { "2".into() };
         RowChange::Up(Arc::new(row))
     });
@@ -478,7 +491,7 @@ fn any_change() -> impl Strategy<Value = RowChange> {
     prop_oneof![9 => up, 3 => gone]
 }
 
-fn any_message() -> impl Strategy<Value = Message> {
+fn any_message() -> impl Strategy<Value = PresenceMessage> {
     let incarnation = || (0u64..3).prop_map(Incarnation);
     let version = || prop_oneof![20 => 0u64..12, 1 => Just(u64::MAX)];
     let digest = || (0u64..3, 0u64..3).prop_map(|(count, hash)| TableDigest { count, hash });
@@ -490,12 +503,12 @@ fn any_message() -> impl Strategy<Value = Message> {
     };
     let deltas = (incarnation(), 0u64..12, changes()).prop_map(|(incarnation, from, changes)| {
         let to = changes.last().map_or(from, RowChange::seq);
-        Message::Deltas { incarnation, from, to, changes }
+        PresenceMessage::Deltas { incarnation, from, to, changes }
     });
     let snapshot = (incarnation(), version(), 0u32..3, any::<bool>(), changes()).prop_map(
         |(incarnation, version, part, last, changes)| {
             let row = |change| if let RowChange::Up(row) = change { Some(row) } else { None };
-            Message::Snapshot {
+            PresenceMessage::Snapshot {
                 incarnation,
                 version,
                 part,
@@ -505,20 +518,17 @@ fn any_message() -> impl Strategy<Value = Message> {
         },
     );
     prop_oneof![
-        (incarnation(), version(), digest()).prop_map(|(incarnation, version, digest)| Message::Hello {
-            incarnation,
-            version,
-            digest
+        (incarnation(), version(), digest()).prop_map(|(incarnation, version, digest)| {
+            PresenceMessage::Hello { incarnation, version, digest }
         }),
-        (incarnation(), version(), digest()).prop_map(|(incarnation, version, digest)| Message::Digest {
-            incarnation,
-            version,
-            digest
+        (incarnation(), version(), digest()).prop_map(|(incarnation, version, digest)| {
+            PresenceMessage::Digest { incarnation, version, digest }
         }),
-        (incarnation(), version(), any::<bool>())
-            .prop_map(|(incarnation, have, full)| Message::SnapshotRequest { incarnation, have, full }),
+        (incarnation(), version(), any::<bool>()).prop_map(|(incarnation, have, full)| {
+            PresenceMessage::SnapshotRequest { incarnation, have, full }
+        }),
         (incarnation(), version())
-            .prop_map(|(incarnation, version)| Message::Heartbeat { incarnation, version }),
+            .prop_map(|(incarnation, version)| PresenceMessage::Heartbeat { incarnation, version }),
         deltas,
         snapshot,
     ]
@@ -530,7 +540,7 @@ proptest! {
     fn a_hostile_sibling_speaks_only_for_itself(messages in prop::collection::vec((any_message(), 0u64..400), 1..60)) {
         let mut now = Instant::now();
         let config = PresenceConfig { max_rows_per_gateway: 4, max_rows: 6, ..PresenceConfig::default() };
-        let mut core = Presence::new(A, Incarnation(1), config, now);
+        let mut core = PresenceTracker::new(A, Incarnation(1), config, now);
         [B, C].into_iter().for_each(|peer| core.handle_peer_up(now, peer));
         let mine = row(1, &["a.b"]);
         core.handle_attach(now, mine.clone()).unwrap();
@@ -543,7 +553,7 @@ proptest! {
             advance(&mut core, now);
             while core.poll_transmit().is_some() {}
             let own = core.get(WorkloadId(1)).unwrap();
-            prop_assert!(own.alive && own.row.says_the_same(&mine));
+            prop_assert!(own.alive && own.row.has_same_endpoint(&mine));
             prop_assert!(core.get(WorkloadId(2)).unwrap().gateways.contains(&B));
             prop_assert!(core.peers().all(|peer| peer.rows <= 4));
             prop_assert!(core.peers().map(|peer| peer.rows).sum::<usize>() <= 6);
@@ -574,7 +584,7 @@ fn a_workload_that_was_stopped_for_a_while_is_back_when_it_is_heard_of_again() {
     // gone for good: the connection ends meanwhile, or it says goodbye
     advance(&mut a, later + ms(2_000));
     a.handle_detach(later + ms(2_000), WorkloadId(1));
-    a.handle_goodbye(later + ms(2_000), WorkloadId(2));
+    a.handle_deregister(later + ms(2_000), WorkloadId(2));
     a.handle_seen(later + ms(2_100), WorkloadId(1));
     a.handle_seen(later + ms(2_100), WorkloadId(2));
     assert_eq!((a.workload_count(), a.lapsed.len()), (0, 0));

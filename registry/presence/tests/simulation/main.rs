@@ -13,7 +13,7 @@ mod rng;
 mod world;
 
 use causeway_model::{NodeId, WorkloadId};
-use causeway_presence::{Event, PresenceConfig};
+use causeway_presence::{PresenceConfig, PresenceEvent};
 use rng::{Rng, each_seed};
 use std::time::Duration;
 use world::{Net, World};
@@ -52,7 +52,7 @@ fn a_goodbye_is_told_at_once() {
         world.goodbye(id);
         world.run(ms(51));
         world.check_settled();
-        assert!(world.live().into_iter().all(|node| world.saw(node, &Event::Gone(id)) == 1));
+        assert!(world.live().into_iter().all(|node| world.saw(node, &PresenceEvent::Gone(id)) == 1));
     });
 }
 
@@ -68,7 +68,7 @@ fn workloads_of_a_dead_gateway_that_reattach_in_time_are_never_gone() {
         world.run(ms(12_000));
         world.check_settled();
         for (node, id) in world.live().into_iter().flat_map(|node| ids.iter().map(move |&id| (node, id))) {
-            assert_eq!(world.saw(node, &Event::Gone(id)), 0, "{id} at {node}");
+            assert_eq!(world.saw(node, &PresenceEvent::Gone(id)), 0, "{id} at {node}");
         }
     });
 }
@@ -88,7 +88,7 @@ fn workloads_of_a_restarted_gateway_that_reattach_in_time_are_never_gone() {
         world.run(ms(12_000));
         world.check_settled();
         for (other, id) in world.live().into_iter().flat_map(|other| ids.iter().map(move |&id| (other, id))) {
-            assert_eq!(world.saw(other, &Event::Gone(id)), 0, "{id} at {other}");
+            assert_eq!(world.saw(other, &PresenceEvent::Gone(id)), 0, "{id} at {other}");
         }
     });
 }
@@ -128,7 +128,7 @@ fn a_short_partition_is_not_noticed_and_a_long_one_heals() {
                 let home = world.homes(id)[0];
                 let other = NodeId(3 - home.0);
                 assert_eq!(
-                    (world.saw(home, &Event::Gone(id)), world.saw(other, &Event::Gone(id))),
+                    (world.saw(home, &PresenceEvent::Gone(id)), world.saw(other, &PresenceEvent::Gone(id))),
                     (0, gone)
                 );
             }

@@ -3,7 +3,8 @@
 use crate::rng::Rng;
 use causeway_model::{Health, Locality, NodeId, PortSet, Protocol, ServiceName, ServicePort, WorkloadId};
 use causeway_presence::{
-    Counters, Event, Incarnation, Message, Presence, PresenceConfig, Row, ServedService, WorkloadView,
+    Incarnation, PresenceConfig, PresenceCounters, PresenceEvent, PresenceMessage, PresenceTracker,
+    WorkloadPresence, WorkloadRow, WorkloadService,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -21,7 +22,7 @@ pub(crate) struct Net {
 }
 
 enum Action {
-    Deliver { from: NodeId, to: NodeId, message: Message },
+    Deliver { from: NodeId, to: NodeId, message: PresenceMessage },
     PeerUp(NodeId, NodeId),
     PeerDown(NodeId, NodeId),
     Probe(WorkloadId),
@@ -30,14 +31,14 @@ enum Action {
 
 /// A gateway process and what was learned from its events alone.
 struct Gateway {
-    core: Presence,
+    core: PresenceTracker,
     known: BTreeSet<WorkloadId>,
     counts: BTreeMap<ServiceName, (usize, usize)>,
-    events: Vec<Event>,
+    events: Vec<PresenceEvent>,
 }
 
 struct Workload {
-    row: Row,
+    row: WorkloadRow,
     homes: BTreeSet<NodeId>,
 }
 
@@ -103,24 +104,24 @@ impl World {
         self.core(node).workloads().map(|view| view.row.workload).collect()
     }
 
-    pub(crate) fn counters(&self) -> impl Iterator<Item = Counters> {
+    pub(crate) fn counters(&self) -> impl Iterator<Item = PresenceCounters> {
         self.gateways.values().flatten().map(|gateway| gateway.core.counters())
     }
 
     /// How often the process at `node` told `event`.
-    pub(crate) fn saw(&self, node: NodeId, event: &Event) -> usize {
+    pub(crate) fn saw(&self, node: NodeId, event: &PresenceEvent) -> usize {
         self.gateways[&node].as_ref().unwrap().events.iter().filter(|&seen| seen == event).count()
     }
 
-    pub(crate) fn fingerprint(&self) -> (u64, Vec<Vec<Event>>) {
+    pub(crate) fn fingerprint(&self) -> (u64, Vec<Vec<PresenceEvent>>) {
         (self.delivered, self.gateways.values().flatten().map(|gateway| gateway.events.clone()).collect())
     }
 
-    fn core(&self, node: NodeId) -> &Presence {
+    fn core(&self, node: NodeId) -> &PresenceTracker {
         &self.gateways[&node].as_ref().unwrap().core
     }
 
-    fn with(&mut self, node: NodeId, act: impl FnOnce(&mut Presence, Instant)) {
+    fn with(&mut self, node: NodeId, act: impl FnOnce(&mut PresenceTracker, Instant)) {
         let now = self.now;
         if let Some(gateway) = self.gateways.get_mut(&node).and_then(Option::as_mut) {
             act(&mut gateway.core, now);
@@ -155,7 +156,7 @@ impl World {
         }
         let incarnation = self.incarnations.entry(node).or_default();
         *incarnation += 1;
-        let core = Presence::new(node, Incarnation(*incarnation), self.config.clone(), self.now);
+        let core = PresenceTracker::new(node, Incarnation(*incarnation), self.config.clone(), self.now);
         let gateway = Gateway { core, known: BTreeSet::new(), counts: BTreeMap::new(), events: Vec::new() };
         self.gateways.insert(node, Some(gateway));
         for other in self.live().into_iter().filter(|&other| other != node) {
@@ -239,7 +240,7 @@ impl World {
 
     pub(crate) fn goodbye(&mut self, id: WorkloadId) {
         for node in self.workloads.remove(&id).map(|workload| workload.homes).unwrap_or_default() {
-            self.with(node, |core, now| core.handle_goodbye(now, id));
+            self.with(node, |core, now| core.handle_deregister(now, id));
         }
     }
 
@@ -373,7 +374,7 @@ impl World {
     pub(crate) fn check_settled(&self) {
         for (node, gateway) in &self.gateways {
             let Some(gateway) = gateway else { continue };
-            let views: BTreeMap<WorkloadId, WorkloadView<'_>> =
+            let views: BTreeMap<WorkloadId, WorkloadPresence<'_>> =
                 gateway.core.workloads().map(|view| (view.row.workload, view)).collect();
             let peers: Vec<_> = gateway.core.peers().collect();
             let context = format!("gateway {node} after {:?}, siblings {peers:?}", self.now - self.start);
@@ -385,7 +386,7 @@ impl World {
             );
             for (id, workload) in &self.workloads {
                 let view = &views[id];
-                assert!(view.alive && view.row.says_the_same(&workload.row), "{context}: {view:?}");
+                assert!(view.alive && view.row.has_same_endpoint(&workload.row), "{context}: {view:?}");
                 let gateways: BTreeSet<NodeId> = view.gateways.iter().copied().collect();
                 assert_eq!(gateways, workload.homes, "{context}: {id}");
                 let through = gateway.core.gateway_of(*id).unwrap();
@@ -414,10 +415,10 @@ impl Gateway {
     fn take_events(&mut self) {
         while let Some(event) = self.core.poll_event() {
             match &event {
-                Event::Up(id) => assert!(self.known.insert(*id), "{id} came up twice"),
-                Event::Changed(id) => assert!(self.known.contains(id), "{id} changed but was not up"),
-                Event::Gone(id) => assert!(self.known.remove(id), "{id} went but was not up"),
-                Event::ServiceChanged(name) => {
+                PresenceEvent::Up(id) => assert!(self.known.insert(*id), "{id} came up twice"),
+                PresenceEvent::Changed(id) => assert!(self.known.contains(id), "{id} changed but was not up"),
+                PresenceEvent::Gone(id) => assert!(self.known.remove(id), "{id} went but was not up"),
+                PresenceEvent::ServiceChanged(name) => {
                     self.counts.insert(name.clone(), self.core.counts(name));
                     self.counts.retain(|_, (_, total)| *total > 0);
                 }
@@ -427,14 +428,14 @@ impl Gateway {
     }
 }
 
-fn row(id: WorkloadId) -> Row {
+fn row(id: WorkloadId) -> WorkloadRow {
     let port = ServicePort { port: 80, protocol: Protocol::Http };
-    let served = |name: String| ServedService {
+    let served = |name: String| WorkloadService {
         name: name.parse().unwrap(),
         ports: PortSet::try_from(vec![port]).unwrap(),
         health: Health::Healthy,
     };
-    Row {
+    WorkloadRow {
         workload: id,
         identity: "spiffe://iad.mesh/ns/shop/sa/payments".parse().unwrap(),
         services: vec![served(format!("s{}.shop", id.0 % 5)), served(format!("t{}.shop", id.0 % 3))],

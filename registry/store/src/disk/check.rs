@@ -1,24 +1,24 @@
 //! The look at every record of a database: when it is opened, so that damage is found before anything is served from it, and when it
 //! is examined, which tells all of it.
 
-use super::{Fault, LOG, STATE, get};
-use crate::envelope::{Kind, unseal};
-use crate::format::{Ballot, EntryId, LogEntry, SnapshotHead};
-use crate::member::Owner;
+use super::{DatabaseError, LOG, STATE, get};
+use crate::format::{EntryId, LogEntry, SnapshotHeader, StoredVote};
+use crate::member::DatabaseOwner;
+use crate::record::{RecordKind, decode_record};
 use causeway_catalog::Catalog;
 use redb::{Database, ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable};
 
 /// The most faults that are told of one database: where there are more, the first ones say enough.
-const MOST_FAULTS: usize = 16;
+const MAX_FAULTS: usize = 16;
 
 /// What is in a database, as far as it can be read.
 #[derive(Debug, Default)]
-pub(crate) struct Found {
-    pub(crate) owner: Option<Owner>,
-    pub(crate) vote: Option<Ballot>,
+pub(crate) struct DatabaseContents {
+    pub(crate) owner: Option<DatabaseOwner>,
+    pub(crate) vote: Option<StoredVote>,
     pub(crate) committed: Option<EntryId>,
     pub(crate) purged: Option<EntryId>,
-    pub(crate) head: Option<SnapshotHead>,
+    pub(crate) head: Option<SnapshotHeader>,
     pub(crate) catalog: Option<Catalog>,
     /// How many entries the log has.
     pub(crate) entries: u64,
@@ -26,109 +26,115 @@ pub(crate) struct Found {
     pub(crate) last: Option<EntryId>,
 }
 
-impl Found {
+impl DatabaseContents {
     /// The index of the last entry that is in the snapshot.
-    pub(crate) fn covered(&self) -> Option<u64> {
+    pub(crate) fn snapshot_index(&self) -> Option<u64> {
         self.head.as_ref()?.last.map(|last| last.index)
     }
 }
 
 /// A look in the making.
-struct Look<F> {
-    found: Found,
-    faults: Vec<Fault>,
+struct DatabaseScan<F> {
+    found: DatabaseContents,
+    faults: Vec<DatabaseError>,
     entry: F,
 }
 
 /// Reads everything once and returns whose database it is.
-pub(super) fn check(database: &Database) -> Result<Owner, Fault> {
-    let (found, faults) = survey(database, |_, _| None);
+pub(super) fn check(database: &Database) -> Result<DatabaseOwner, DatabaseError> {
+    let (found, faults) = scan_all(database, |_, _| None);
     match faults.into_iter().next() {
         Some(fault) => Err(fault),
-        None => found.owner.ok_or_else(|| Fault::damaged(Kind::Identity.name(), "it is missing")),
+        None => {
+            found.owner.ok_or_else(|| DatabaseError::damaged(RecordKind::Identity.name(), "it is missing"))
+        }
     }
 }
 
 /// Reads everything once. `entry` is given each entry of the log that can be read, in order, with what was found before it, and may
 /// have a fault to add.
-pub(super) fn survey(
+pub(super) fn scan_all(
     database: &Database,
-    entry: impl FnMut(&mut Found, LogEntry) -> Option<Fault>,
-) -> (Found, Vec<Fault>) {
-    let mut look = Look { found: Found::default(), faults: Vec::new(), entry };
-    if let Err(fault) = look.read(database) {
-        look.add(fault);
+    entry: impl FnMut(&mut DatabaseContents, LogEntry) -> Option<DatabaseError>,
+) -> (DatabaseContents, Vec<DatabaseError>) {
+    let mut scan = DatabaseScan { found: DatabaseContents::default(), faults: Vec::new(), entry };
+    if let Err(fault) = scan.read(database) {
+        scan.add(fault);
     }
-    (look.found, look.faults)
+    (scan.found, scan.faults)
 }
 
-impl<F: FnMut(&mut Found, LogEntry) -> Option<Fault>> Look<F> {
-    fn add(&mut self, fault: Fault) {
-        if self.faults.len() < MOST_FAULTS {
+impl<F: FnMut(&mut DatabaseContents, LogEntry) -> Option<DatabaseError>> DatabaseScan<F> {
+    fn add(&mut self, fault: DatabaseError) {
+        if self.faults.len() < MAX_FAULTS {
             self.faults.push(fault);
         }
     }
 
     /// What was read, or nothing and a fault more.
-    fn note<T>(&mut self, read: Result<Option<T>, Fault>) -> Option<T> {
+    fn ok_or_record<T>(&mut self, read: Result<Option<T>, DatabaseError>) -> Option<T> {
         read.unwrap_or_else(|fault| {
             self.add(fault);
             None
         })
     }
 
-    fn read(&mut self, database: &Database) -> Result<(), Fault> {
+    fn read(&mut self, database: &Database) -> Result<(), DatabaseError> {
         let transaction = database.begin_read()?;
-        self.state(&transaction.open_table(STATE)?);
-        self.log(&transaction)?;
-        self.judge();
+        self.read_state(&transaction.open_table(STATE)?);
+        self.read_log(&transaction)?;
+        self.check_consistency();
         Ok(())
     }
 
-    fn state(&mut self, state: &ReadOnlyTable<&'static str, &'static [u8]>) {
-        let missing = || Fault::damaged(Kind::Identity.name(), "it is missing");
-        let owner = get(state, Kind::Identity).and_then(|owner| owner.ok_or_else(missing));
-        self.found.owner = self.note(owner.map(Some));
-        self.found.vote = self.note(get(state, Kind::Vote));
-        self.found.committed = self.note(get(state, Kind::Committed));
-        self.found.purged = self.note(get(state, Kind::Purged));
-        let (head, catalog) = (get(state, Kind::SnapshotMeta), get(state, Kind::Snapshot));
+    fn read_state(&mut self, read_state: &ReadOnlyTable<&'static str, &'static [u8]>) {
+        let missing = || DatabaseError::damaged(RecordKind::Identity.name(), "it is missing");
+        let owner = get(read_state, RecordKind::Identity).and_then(|owner| owner.ok_or_else(missing));
+        self.found.owner = self.ok_or_record(owner.map(Some));
+        self.found.vote = self.ok_or_record(get(read_state, RecordKind::Vote));
+        self.found.committed = self.ok_or_record(get(read_state, RecordKind::Committed));
+        self.found.purged = self.ok_or_record(get(read_state, RecordKind::Purged));
+        let (head, catalog) =
+            (get(read_state, RecordKind::SnapshotMeta), get(read_state, RecordKind::Snapshot));
         let apart = matches!((&head, &catalog), (Ok(Some(_)), Ok(None)) | (Ok(None), Ok(Some(_))));
-        self.found.head = self.note(head);
-        self.found.catalog = self.note(catalog);
+        self.found.head = self.ok_or_record(head);
+        self.found.catalog = self.ok_or_record(catalog);
         if apart {
-            self.add(Fault::damaged(Kind::Snapshot.name(), "it and its description do not come together"));
+            self.add(DatabaseError::damaged(
+                RecordKind::Snapshot.name(),
+                "it and its description do not come together",
+            ));
         }
     }
 
     /// The log is whole from the entry after the purged ones on, and its terms never go back.
-    fn log(&mut self, transaction: &ReadTransaction) -> Result<(), Fault> {
+    fn read_log(&mut self, transaction: &ReadTransaction) -> Result<(), DatabaseError> {
         let mut expected = self.found.purged.map_or(0, |purged| purged.index.saturating_add(1));
         for row in transaction.open_table(LOG)?.iter()? {
             let (index, record) = row?;
             let (index, what) = (index.value(), format!("log entry {}", index.value()));
             if index != expected {
-                self.add(Fault::damaged(&*what, format!("entry {expected} is missing before it")));
+                self.add(DatabaseError::damaged(&*what, format!("entry {expected} is missing before it")));
             }
             expected = index.saturating_add(1);
             self.found.entries += 1;
-            match unseal::<LogEntry>(Kind::Entry, record.value()) {
-                Ok(entry) if entry.id.index == index => self.take(&what, entry),
+            match decode_record::<LogEntry>(RecordKind::Entry, record.value()) {
+                Ok(entry) if entry.id.index == index => self.visit_entry(&what, entry),
                 Ok(entry) => {
-                    self.add(Fault::damaged(what, format!("it holds entry {}", entry.id.index)));
+                    self.add(DatabaseError::damaged(what, format!("it holds entry {}", entry.id.index)));
                 }
-                Err(error) => self.add(Fault::record(what, &error)),
+                Err(error) => self.add(DatabaseError::record(what, &error)),
             }
         }
         Ok(())
     }
 
-    fn take(&mut self, what: &str, entry: LogEntry) {
+    fn visit_entry(&mut self, what: &str, entry: LogEntry) {
         let id = entry.id;
         let before = self.found.last.or(self.found.purged);
         if let Some(before) = before.filter(|before| before.term > id.term) {
             let cause = format!("its term is {}, and {} before it", id.term, before.term);
-            self.add(Fault::damaged(what, cause));
+            self.add(DatabaseError::damaged(what, cause));
         }
         self.found.first.get_or_insert(id);
         self.found.last = Some(id);
@@ -138,26 +144,26 @@ impl<F: FnMut(&mut Found, LogEntry) -> Option<Fault>> Look<F> {
     }
 
     /// Whether the parts fit together.
-    fn judge(&mut self) {
+    fn check_consistency(&mut self) {
         let found = &self.found;
-        let covered = found.covered();
-        let gone = found.purged.is_some_and(|purged| purged.index > covered.unwrap_or(0));
-        let end = found.last.map(|last| last.index).max(covered);
+        let snapshot_index = found.snapshot_index();
+        let gone = found.purged.is_some_and(|purged| purged.index > snapshot_index.unwrap_or(0));
+        let end = found.last.map(|last| last.index).max(snapshot_index);
         let beyond = found.committed.filter(|committed| end.is_none_or(|end| committed.index > end));
         let term = found.vote.map_or(0, |vote| vote.term);
-        let forgotten = found.last.filter(|last| last.term > term);
+        let ahead_of_vote = found.last.filter(|last| last.term > term);
         // what could not be read is told already
         let readable = self.faults.is_empty();
         if gone && readable {
-            self.add(Fault::damaged("log", "entries are gone that no snapshot holds"));
+            self.add(DatabaseError::damaged("log", "entries are gone that no snapshot holds"));
         }
         if let Some(committed) = beyond.filter(|_| readable) {
             let cause = format!("its end is missing: {} was committed", committed.index);
-            self.add(Fault::damaged("log", cause));
+            self.add(DatabaseError::damaged("log", cause));
         }
-        if let Some(last) = forgotten.filter(|_| readable) {
+        if let Some(last) = ahead_of_vote.filter(|_| readable) {
             let cause = format!("it is of term {term}, and log entry {} of term {}", last.index, last.term);
-            self.add(Fault::damaged(Kind::Vote.name(), cause));
+            self.add(DatabaseError::damaged(RecordKind::Vote.name(), cause));
         }
     }
 }

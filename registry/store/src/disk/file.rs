@@ -1,10 +1,10 @@
 //! The file on the file system: its name, mode and birth.
 
-use super::overlay::Overlay;
-use super::{Fault, LOG, STATE, check, named, put};
+use super::overlay::CopyOnWriteFile;
+use super::{DatabaseError, LOG, STATE, check, put, to_store_error};
 use crate::StoreError;
-use crate::envelope::Kind;
-use crate::member::{DiskId, Owner};
+use crate::member::{DatabaseOwner, DiskId};
+use crate::record::RecordKind;
 use causeway_model::NodeId;
 use redb::backends::FileBackend;
 use redb::{Builder, Database, StorageBackend, WriteTransaction};
@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 /// Only the owner reads it: it holds the keys of connection IDs and probes.
 const MODE: u32 = 0o600;
 /// What redb may keep in memory, in bytes. The catalog is in memory anyway; this is for the log that is replicated.
-const CACHE: usize = 8 << 20;
+const CACHE_BYTES: usize = 8 << 20;
 
 pub(crate) fn path_in(dir: &Path) -> PathBuf {
     dir.join("registry.redb")
@@ -26,19 +26,19 @@ pub(crate) fn path_in(dir: &Path) -> PathBuf {
 /// The settings of every open: all pages are checked, since redb otherwise trusts a file that was closed cleanly.
 pub(super) fn builder() -> Builder {
     let mut builder = Builder::new();
-    builder.set_cache_size(CACHE).set_check_integrity_on_open(true);
+    builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
     builder
 }
 
-pub(super) fn open_or_make(dir: &Path, node: NodeId) -> Result<(Database, Owner), StoreError> {
+pub(super) fn open_or_create(dir: &Path, node: NodeId) -> Result<(Database, DatabaseOwner), StoreError> {
     let path = path_in(dir);
-    refuse_link(&path)?;
-    let exists = path.try_exists().map_err(|error| named(&path, "find", error.into()))?;
+    refuse_symlink(&path)?;
+    let exists = path.try_exists().map_err(|error| to_store_error(&path, "find", error.into()))?;
     if !exists {
-        make(dir, &path, node, |_, _| Ok(()))?;
+        create(dir, &path, node, |_, _| Ok(()))?;
     }
-    let database = open(&path).map_err(|fault| named(&path, "open", fault))?;
-    let found = check::check(&database).map_err(|fault| named(&path, "read", fault))?;
+    let database = open(&path).map_err(|fault| to_store_error(&path, "open", fault))?;
+    let found = check::check(&database).map_err(|fault| to_store_error(&path, "read", fault))?;
     if found.node != node {
         return Err(StoreError::WrongNode { path, found: found.node, expected: node });
     }
@@ -46,16 +46,16 @@ pub(super) fn open_or_make(dir: &Path, node: NodeId) -> Result<(Database, Owner)
 }
 
 /// Refuses a database where a symbolic link has its name.
-pub(super) fn refuse_link(path: &Path) -> Result<(), StoreError> {
+pub(super) fn refuse_symlink(path: &Path) -> Result<(), StoreError> {
     if path.is_symlink() { Err(StoreError::Link { path: path.to_owned() }) } else { Ok(()) }
 }
 
-fn open(path: &Path) -> Result<Database, Fault> {
+fn open(path: &Path) -> Result<Database, DatabaseError> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     let metadata = file.metadata()?;
     if metadata.len() == 0 {
         // redb would make a new database of it, and this node would have forgotten its votes
-        return Err(empty());
+        return Err(empty_file_error());
     }
     if metadata.permissions().mode() & 0o077 != 0 {
         file.set_permissions(Permissions::from_mode(MODE))?;
@@ -64,9 +64,9 @@ fn open(path: &Path) -> Result<Database, Fault> {
 }
 
 /// Opens the database at `path` without changing it, and returns its size with what `read` makes of it.
-pub(super) fn look<T>(path: &Path, read: impl FnOnce(&Database) -> T) -> Result<(u64, T), StoreError> {
-    refuse_link(path)?;
-    let failed = |fault: Fault| named(path, "open", fault);
+pub(super) fn inspect<T>(path: &Path, read: impl FnOnce(&Database) -> T) -> Result<(u64, T), StoreError> {
+    refuse_symlink(path)?;
+    let failed = |fault: DatabaseError| to_store_error(path, "open", fault);
     let locked = || StoreError::Locked { path: path.to_owned() };
     let file = File::open(path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => StoreError::Missing { path: path.to_owned() },
@@ -75,14 +75,14 @@ pub(super) fn look<T>(path: &Path, read: impl FnOnce(&Database) -> T) -> Result<
     let state = || file.metadata().and_then(|metadata| Ok((metadata.len(), metadata.modified()?)));
     let before = state().map_err(|error| failed(error.into()))?;
     if before.0 == 0 {
-        return Err(failed(empty()));
+        return Err(failed(empty_file_error()));
     }
     let used = || file.try_clone().is_ok_and(is_in_use);
     if used() {
         return Err(locked());
     }
-    let looked = || -> Result<T, Fault> {
-        let database = builder().create_with_backend(Overlay::new(file.try_clone()?)?)?;
+    let looked = || -> Result<T, DatabaseError> {
+        let database = builder().create_with_backend(CopyOnWriteFile::new(file.try_clone()?)?)?;
         Ok(read(&database))
     };
     let looked = looked();
@@ -96,9 +96,9 @@ pub(super) fn look<T>(path: &Path, read: impl FnOnce(&Database) -> T) -> Result<
 /// Whether a process has the file open as its database. No lock is taken where the system can be asked.
 fn is_in_use(file: File) -> bool {
     let probe = file.try_clone();
-    let asked =
+    let queried =
         FileBackend::new(file).map(|backend| backend.query_lock_range(Bound::Unbounded, Bound::Unbounded));
-    match asked {
+    match queried {
         Ok(Ok(used)) => used,
         // a file system that has no locks of ranges
         _ => probe.is_ok_and(|file| is_locked(&file)),
@@ -118,20 +118,20 @@ fn is_locked(file: &File) -> bool {
     }
 }
 
-fn empty() -> Fault {
-    Fault::damaged("pages", "the file is empty")
+fn empty_file_error() -> DatabaseError {
+    DatabaseError::damaged("pages", "the file is empty")
 }
 
 /// Makes the database beside its place, fills it and moves it there whole, so that a crash leaves none or a good one.
-pub(super) fn make(
+pub(super) fn create(
     dir: &Path,
     path: &Path,
     node: NodeId,
-    content: impl FnOnce(&WriteTransaction, DiskId) -> Result<(), Fault>,
+    content: impl FnOnce(&WriteTransaction, DiskId) -> Result<(), DatabaseError>,
 ) -> Result<(), StoreError> {
     let new = dir.join("registry.redb.new");
-    let fill = || -> Result<(), Fault> {
-        let owner = Owner {
+    let fill = || -> Result<(), DatabaseError> {
+        let owner = DatabaseOwner {
             node,
             disk: DiskId(getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?),
         };
@@ -149,21 +149,21 @@ pub(super) fn make(
         database.close()?;
         Ok(())
     };
-    fill().map_err(|fault| named(&new, "make", fault))?;
+    fill().map_err(|fault| to_store_error(&new, "make", fault))?;
     let place = || -> io::Result<()> {
         fs::rename(&new, path)?;
         File::open(dir)?.sync_all()
     };
-    place().map_err(|error| named(path, "make", error.into()))
+    place().map_err(|error| to_store_error(path, "make", error.into()))
 }
 
 /// Gives a new database its tables and its owner.
-pub(super) fn prepare(database: &Database, owner: Owner) -> Result<(), Fault> {
+pub(super) fn prepare(database: &Database, owner: DatabaseOwner) -> Result<(), DatabaseError> {
     let mut transaction = database.begin_write()?;
     transaction.set_two_phase_commit(true);
     transaction.open_table(LOG)?;
     transaction.open_table(STATE)?;
-    put(&transaction, Kind::Identity, &owner)?;
+    put(&transaction, RecordKind::Identity, &owner)?;
     transaction.commit()?;
     Ok(())
 }
@@ -178,9 +178,9 @@ mod tests {
         let (other, path) = (dir.path().join("other"), path_in(dir.path()));
         std::os::unix::fs::symlink(&other, &path).unwrap();
         for _ in 0..2 {
-            let opened = open_or_make(dir.path(), NodeId(1)).err().unwrap();
-            let made = super::super::make(dir.path(), NodeId(1), |_, _| Ok(())).unwrap_err();
-            for error in [opened, made, look(&path, |_| ()).unwrap_err()] {
+            let opened = open_or_create(dir.path(), NodeId(1)).err().unwrap();
+            let made = super::super::create(dir.path(), NodeId(1), |_, _| Ok(())).unwrap_err();
+            for error in [opened, made, inspect(&path, |_| ()).unwrap_err()] {
                 let said = error.to_string();
                 assert!(said.contains("registry.redb") && said.contains("symbolic link"), "{said}");
             }

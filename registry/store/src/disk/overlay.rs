@@ -14,13 +14,13 @@ const BLOCK: u64 = BLOCK_LEN as u64;
 
 /// A file, and what was written over it.
 #[derive(Debug)]
-pub(super) struct Overlay {
+pub(super) struct CopyOnWriteFile {
     file: File,
-    state: Mutex<State>,
+    state: Mutex<CopyOnWriteState>,
 }
 
 #[derive(Debug)]
-struct State {
+struct CopyOnWriteState {
     /// How long it is.
     len: u64,
     /// Up to where the file counts; beyond it are zeros.
@@ -29,13 +29,13 @@ struct State {
     blocks: BTreeMap<u64, Vec<u8>>,
 }
 
-impl Overlay {
+impl CopyOnWriteFile {
     pub(super) fn new(file: File) -> io::Result<Self> {
         let len = file.metadata()?.len();
-        Ok(Self { file, state: Mutex::new(State { len, base: len, blocks: BTreeMap::new() }) })
+        Ok(Self { file, state: Mutex::new(CopyOnWriteState { len, base: len, blocks: BTreeMap::new() }) })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, CopyOnWriteState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -67,7 +67,7 @@ fn pieces(offset: u64, length: usize) -> impl Iterator<Item = (u64, usize, usize
     })
 }
 
-impl StorageBackend for Overlay {
+impl StorageBackend for CopyOnWriteFile {
     fn len(&self) -> io::Result<u64> {
         Ok(self.state().len)
     }
@@ -149,7 +149,7 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join("file");
             std::fs::write(&path, &before).unwrap();
-            let overlay = Overlay::new(File::open(&path).unwrap()).unwrap();
+            let overlay = CopyOnWriteFile::new(File::open(&path).unwrap()).unwrap();
             let mut model = before.clone();
             for step in steps {
                 match step {

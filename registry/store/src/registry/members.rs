@@ -1,12 +1,12 @@
 //! Who is in the group and who votes. The leader changes it, one change at a time; every node can ask it to.
 
 use super::Registry;
-use super::lead::PAUSE;
-use crate::member::Member;
-use crate::message::{Decline, MemberChange, Request};
+use super::leader_requests::POLL_INTERVAL;
+use crate::member::RaftMember;
+use crate::message::{LeaderError, LeaderRequest, MemberChange};
 use crate::propose::ProposeError;
 use crate::status::MemberStatus;
-use crate::voters::{CAUGHT_UP, Candidate, choose_voters, without};
+use crate::voters::{MAX_VOTER_LAG, VoterCandidate, choose_voters, voters_after_removal};
 use causeway_model::{GatewayRole, NodeId};
 use openraft::ChangeMembers;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// How long a change of the group may take: the lead may have to change hands on the way.
-pub(super) const MEMBERS_DEADLINE: Duration = Duration::from_secs(6);
+pub(super) const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(6);
 
 impl Registry {
     /// Lets `node` follow the group without a vote. Doing so twice is doing so once. Answers within 6 s, as do the others
@@ -24,7 +24,7 @@ impl Registry {
     /// # Errors
     /// As for [`Registry::propose`].
     pub async fn add_learner(&self, node: NodeId) -> Result<(), ProposeError> {
-        self.change_group(MemberChange::Add(node)).await
+        self.request_member_change(MemberChange::Add(node)).await
     }
 
     /// Takes `node`, which may be dead, out of the group, as long as a majority of the voters answers. If it votes somebody
@@ -34,7 +34,7 @@ impl Registry {
     /// # Errors
     /// As for [`Registry::propose`]; and nobody who has everything could vote in its place.
     pub async fn remove_member(&self, node: NodeId) -> Result<(), ProposeError> {
-        self.change_group(MemberChange::Remove(node)).await
+        self.request_member_change(MemberChange::Remove(node)).await
     }
 
     /// Gives the votes to `voters` and to nobody else; those that lose theirs stay as learners. What of it was cut short is
@@ -43,29 +43,29 @@ impl Registry {
     /// # Errors
     /// As for [`Registry::propose`]; and a voter is no member, is a forwarder, does not answer or has not caught up.
     pub async fn set_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), ProposeError> {
-        self.change_group(MemberChange::Vote(voters)).await
+        self.request_member_change(MemberChange::Vote(voters)).await
     }
 
-    async fn change_group(&self, change: MemberChange) -> Result<(), ProposeError> {
-        self.at_leader(Request::Members(change), MEMBERS_DEADLINE).await.map(drop)
+    async fn request_member_change(&self, change: MemberChange) -> Result<(), ProposeError> {
+        self.execute_on_leader(LeaderRequest::Members(change), MEMBERSHIP_TIMEOUT).await.map(drop)
     }
 
     /// The members, by their number.
     pub fn members(&self) -> Vec<MemberStatus> {
         let voters = self.voters();
-        let behind = self.behind();
-        let leads = !behind.is_empty();
+        let replication_lag = self.replication_lag();
+        let leads = !replication_lag.is_empty();
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow();
         let nodes = metrics.membership_config.membership().nodes().map(|(&node, _)| NodeId(node));
         let status = nodes.map(|node| MemberStatus {
             node,
             votes: voters.contains(&node),
-            behind: behind.get(&node).copied().flatten(),
+            behind: replication_lag.get(&node).copied().flatten(),
             silent: self
                 .inner
-                .contacts
-                .silent(node, metrics.current_term)
+                .tracker
+                .since_last_response(node, metrics.current_term)
                 .filter(|_| leads && node != self.inner.node),
         });
         status.collect()
@@ -73,25 +73,25 @@ impl Registry {
 
     /// The members as candidates for a vote, as this node sees them if it leads; else nobody. Who lives is who answers the
     /// calls of the group: one that speaks of itself elsewhere and refuses those, because its disk is another one, does not.
-    pub(crate) fn candidates(&self) -> Vec<Candidate> {
+    pub(crate) fn candidates(&self) -> Vec<VoterCandidate> {
         let (catalog, term) = (self.catalog(), self.term());
-        let candidate = |(node, behind): (NodeId, Option<u64>)| {
+        let candidate = |(node, replication_lag): (NodeId, Option<u64>)| {
             let facts = catalog.gateway(node);
-            let alive = self.answers_lately(node);
-            Candidate {
+            let alive = self.is_responsive(node);
+            VoterCandidate {
                 node,
-                signs: facts.is_some_and(|facts| facts.role == GatewayRole::Gateway),
+                is_signer: facts.is_some_and(|facts| facts.role == GatewayRole::Gateway),
                 alive,
                 unready: false,
                 draining: catalog.is_draining(node),
-                behind,
+                behind: replication_lag,
                 zone: facts
                     .map(|facts| format!("{}/{}", facts.locality.region, facts.locality.zone))
                     .unwrap_or_default(),
-                dead_for: self.inner.contacts.unheard(node, term).filter(|_| !alive),
+                dead_for: self.inner.tracker.unresponsive_for(node, term).filter(|_| !alive),
             }
         };
-        self.behind().into_iter().map(candidate).collect()
+        self.replication_lag().into_iter().map(candidate).collect()
     }
 
     /// Who should vote instead of those who do: what [`choose_voters`] makes of the members as this leader sees them. If that changes
@@ -111,22 +111,23 @@ impl Registry {
     }
 
     /// On the leader, by how many entries each member is behind; else nothing.
-    pub(super) fn behind(&self) -> BTreeMap<NodeId, Option<u64>> {
+    pub(super) fn replication_lag(&self) -> BTreeMap<NodeId, Option<u64>> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow();
         let last = metrics.last_log_index.unwrap_or(0);
         let members = metrics.replication.iter().flatten();
-        let behind = members.map(|(&node, matched)| match NodeId(node) {
+        let replication_lag = members.map(|(&node, matched)| match NodeId(node) {
             node if node == self.inner.node => (node, Some(0)),
             node => (node, matched.map(|id| last.saturating_sub(id.index))),
         });
-        behind.collect()
+        replication_lag.collect()
     }
 
     /// Whether a member has answered this leader within the time that an election takes.
-    pub(super) fn answers_lately(&self, node: NodeId) -> bool {
-        let lately = |time: Duration| time <= self.inner.timing.patience();
-        node == self.inner.node || self.inner.contacts.silent(node, self.term()).is_some_and(lately)
+    pub(super) fn is_responsive(&self, node: NodeId) -> bool {
+        let recent = |time: Duration| time <= self.inner.timing.leaderless_timeout();
+        node == self.inner.node
+            || self.inner.tracker.since_last_response(node, self.term()).is_some_and(recent)
     }
 
     fn term(&self) -> u64 {
@@ -138,21 +139,21 @@ impl Registry {
         &self,
         change: &MemberChange,
         deadline: Instant,
-    ) -> Result<(), Decline> {
+    ) -> Result<(), LeaderError> {
         let late = || ProposeError::Timeout { cause: "another change of the group took too long".to_owned() };
-        let _one = timeout_at(deadline, self.inner.changing.lock()).await.map_err(|_| late())?;
+        let _one = timeout_at(deadline, self.inner.membership_lock.lock()).await.map_err(|_| late())?;
         match change {
             MemberChange::Add(node) => self.add(*node, deadline).await,
             MemberChange::Remove(node) => self.remove(*node, deadline).await,
-            MemberChange::Vote(voters) => self.give_votes(voters, deadline).await,
+            MemberChange::Vote(voters) => self.change_voters(voters, deadline).await,
         }
     }
 
-    async fn add(&self, node: NodeId, deadline: Instant) -> Result<(), Decline> {
+    async fn add(&self, node: NodeId, deadline: Instant) -> Result<(), LeaderError> {
         if node == NodeId::ANY {
             return Err(ProposeError::membership("node id 0 stands for any gateway and cannot join").into());
         }
-        let new = BTreeMap::from([(node.0, Member::default())]);
+        let new = BTreeMap::from([(node.0, RaftMember::default())]);
         match self.member(node) {
             None => self.change(ChangeMembers::AddNodes(new), deadline).await,
             // it lost its vote: it may also lose its disk from now on
@@ -163,47 +164,47 @@ impl Registry {
         }
     }
 
-    async fn remove(&self, node: NodeId, deadline: Instant) -> Result<(), Decline> {
+    async fn remove(&self, node: NodeId, deadline: Instant) -> Result<(), LeaderError> {
         if !self.is_member(node) {
             return Ok(());
         }
         let voters = self.voters();
         if voters.contains(&node) {
-            let rest = without(&voters, node, self.inner.node, &self.candidates());
-            let rest = rest
-                .filter(|rest| node != self.inner.node || rest.iter().any(|&one| self.has_everything(one)));
+            let rest = voters_after_removal(&voters, node, self.inner.node, &self.candidates());
+            let rest =
+                rest.filter(|rest| node != self.inner.node || rest.iter().any(|&one| self.is_caught_up(one)));
             let Some(rest) = rest else {
                 let cause = format!(
                     "gateway {node} is the only voter that has everything: let another gateway join and catch up first"
                 );
                 return Err(ProposeError::Membership { cause }.into());
             };
-            self.give_votes(&rest, deadline).await?;
+            self.change_voters(&rest, deadline).await?;
             if node == self.inner.node {
                 // whoever leads now removes it
-                return Err(Decline::NotLeader);
+                return Err(LeaderError::NotLeader);
             }
         }
         self.change(ChangeMembers::RemoveNodes(BTreeSet::from([node.0])), deadline).await?;
-        self.inner.contacts.forget(node);
+        self.inner.tracker.remove(node);
         Ok(())
     }
 
-    async fn give_votes(&self, voters: &BTreeSet<NodeId>, deadline: Instant) -> Result<(), Decline> {
+    async fn change_voters(&self, voters: &BTreeSet<NodeId>, deadline: Instant) -> Result<(), LeaderError> {
         if voters.is_empty() {
             return Err(ProposeError::membership("somebody has to vote").into());
         }
-        if self.has_votes(voters) {
+        if self.has_exact_voters(voters) {
             return Ok(());
         }
         let current = self.voters();
         self.check_voters(&current, voters)?;
         if !voters.contains(&self.inner.node)
-            && current.intersection(voters).any(|&one| self.has_everything(one))
+            && current.intersection(voters).any(|&one| self.is_caught_up(one))
         {
-            self.hand_over(voters, deadline).await?;
+            self.transfer_to(voters, deadline).await?;
             // whoever leads now gives the votes
-            return Err(Decline::NotLeader);
+            return Err(LeaderError::NotLeader);
         }
         self.bind_disks(voters.difference(&current), deadline).await?;
         let ids = voters.iter().map(|node| node.0).collect();
@@ -211,7 +212,7 @@ impl Registry {
     }
 
     /// Whether exactly `voters` vote, and no change of that is under way.
-    fn has_votes(&self, voters: &BTreeSet<NodeId>) -> bool {
+    fn has_exact_voters(&self, voters: &BTreeSet<NodeId>) -> bool {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow();
         match &metrics.membership_config.membership().get_joint_config()[..] {
@@ -232,13 +233,13 @@ impl Registry {
             let why = match () {
                 () if !self.is_member(node) => "is no member: let it join first",
                 () if forwards => "is a forwarder, which never votes",
-                () if !self.answers_lately(node) => "does not answer",
-                () if !self.has_everything(node) => "has not caught up yet: try again in a moment",
+                () if !self.is_responsive(node) => "does not answer",
+                () if !self.is_caught_up(node) => "has not caught up yet: try again in a moment",
                 () => continue,
             };
             return Err(ProposeError::membership(format!("gateway {node} {why}")));
         }
-        let answering = voters.iter().filter(|&&node| self.answers_lately(node)).count();
+        let answering = voters.iter().filter(|&&node| self.is_responsive(node)).count();
         if answering * 2 <= voters.len() {
             let cause = format!("only {answering} of the {} new voters answer", voters.len());
             return Err(ProposeError::Membership { cause });
@@ -246,9 +247,10 @@ impl Registry {
         Ok(())
     }
 
-    pub(super) fn has_everything(&self, node: NodeId) -> bool {
-        let behind = self.behind().get(&node).copied().flatten();
-        self.answers_lately(node) && behind.is_some_and(|behind| behind <= CAUGHT_UP)
+    pub(super) fn is_caught_up(&self, node: NodeId) -> bool {
+        let replication_lag = self.replication_lag().get(&node).copied().flatten();
+        self.is_responsive(node)
+            && replication_lag.is_some_and(|replication_lag| replication_lag <= MAX_VOTER_LAG)
     }
 
     /// Records with which databases the newcomers get their votes.
@@ -256,13 +258,13 @@ impl Registry {
         &self,
         newcomers: impl Iterator<Item = &NodeId>,
         deadline: Instant,
-    ) -> Result<(), Decline> {
+    ) -> Result<(), LeaderError> {
         let mut bound = BTreeMap::new();
         for &node in newcomers {
-            let disk = self.inner.contacts.disk(node);
+            let disk = self.inner.tracker.disk(node);
             let disk =
                 disk.ok_or_else(|| ProposeError::membership(format!("gateway {node} does not answer")))?;
-            bound.insert(node.0, Member { disk: Some(disk) });
+            bound.insert(node.0, RaftMember { disk: Some(disk) });
         }
         bound.retain(|&node, member| self.member(NodeId(node)) != Some(*member));
         match bound.is_empty() {
@@ -271,13 +273,17 @@ impl Registry {
         }
     }
 
-    fn member(&self, node: NodeId) -> Option<Member> {
+    fn member(&self, node: NodeId) -> Option<RaftMember> {
         let metrics = self.inner.raft.metrics();
         metrics.borrow().membership_config.membership().get_node(&node.0).copied()
     }
 
     /// Makes one change, once those before it are made.
-    async fn change(&self, change: ChangeMembers<u64, Member>, deadline: Instant) -> Result<(), Decline> {
+    async fn change(
+        &self,
+        change: ChangeMembers<u64, RaftMember>,
+        deadline: Instant,
+    ) -> Result<(), LeaderError> {
         loop {
             let changed = timeout_at(deadline, self.inner.raft.change_membership(change.clone(), true)).await;
             let Ok(changed) = changed else {
@@ -287,13 +293,13 @@ impl Registry {
             match changed {
                 Ok(_) => return Ok(()),
                 Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
-                    return Err(Decline::NotLeader);
+                    return Err(LeaderError::NotLeader);
                 }
                 Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                     ChangeMembershipError::InProgress(_),
-                ))) if Instant::now() < deadline => sleep(PAUSE).await,
+                ))) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
                 Err(RaftError::APIError(error)) => return Err(ProposeError::failed(error.to_string()).into()),
-                Err(RaftError::Fatal(_)) => return Err(ProposeError::failed(self.cause_of_end()).into()),
+                Err(RaftError::Fatal(_)) => return Err(ProposeError::failed(self.stop_cause()).into()),
             }
         }
     }

@@ -1,8 +1,8 @@
 //! Backups and what comes of them.
 
 use super::mesh::{Mesh, admit, init, port, set_port};
-use crate::envelope::{Kind, seal, seal_as};
-use crate::{Backup, BackupError, REVISION_GAP, RegistryRole, StoreConfig, StoreError, restore};
+use crate::record::{RecordKind, encode_record, seal_as};
+use crate::{BackupError, REVISION_GAP, RegistryBackup, RegistryRole, StoreConfig, StoreError, restore};
 use causeway_catalog::Catalog;
 use causeway_model::{GatewayRole, NodeId, Revision};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ async fn taken() -> (Vec<u8>, Arc<Catalog>) {
 #[tokio::test]
 async fn a_backup_tells_what_it_is() {
     let (bytes, catalog) = taken().await;
-    let backup = Backup::read(&bytes).unwrap();
+    let backup = RegistryBackup::read(&bytes).unwrap();
     let facts = &catalog.cluster().unwrap().facts;
     assert_eq!(
         (&backup.cluster, backup.id, &backup.trust_domain),
@@ -37,7 +37,7 @@ async fn a_backup_tells_what_it_is() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_restored_goes_on_after_every_revision_that_was_given_out() {
     let (bytes, catalog) = taken().await;
-    let backup = Backup::read(&bytes).unwrap();
+    let backup = RegistryBackup::read(&bytes).unwrap();
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
     let config = StoreConfig::new(dir.path(), NodeId(7));
     let taken = backup.created_at;
@@ -79,7 +79,7 @@ async fn what_was_restored_goes_on_after_every_revision_that_was_given_out() {
 #[tokio::test]
 async fn a_directory_in_use_is_left_alone() {
     let (bytes, _) = taken().await;
-    let backup = Backup::read(&bytes).unwrap();
+    let backup = RegistryBackup::read(&bytes).unwrap();
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
     let registry = mesh.open(dir.path(), 1).await;
     let catalog = backup.catalog.clone();
@@ -94,7 +94,7 @@ async fn a_directory_in_use_is_left_alone() {
 #[tokio::test]
 async fn every_damage_is_told() {
     let (bytes, catalog) = taken().await;
-    let reason = |bytes: &[u8]| Backup::read(bytes).unwrap_err().reason();
+    let reason = |bytes: &[u8]| RegistryBackup::read(bytes).unwrap_err().reason();
     for text in [&b""[..], b"hello", b"CAUSEWAY-BACKUQ\n0000000000000000"] {
         assert_eq!(reason(text), "not-a-backup");
     }
@@ -117,17 +117,17 @@ async fn every_damage_is_told() {
         }
     }
     let head = &bytes[..16];
-    let later = [head, &seal_as(Kind::Backup, 2, b"something else")].concat();
-    let error = Backup::read(&later).unwrap_err();
+    let later = [head, &seal_as(RecordKind::Backup, 2, b"something else")].concat();
+    let error = RegistryBackup::read(&later).unwrap_err();
     assert_eq!(error, BackupError::Newer { what: "backup", found: 2, known: 1 });
-    let foreign = [head, &seal(Kind::Snapshot, &*catalog).unwrap()].concat();
+    let foreign = [head, &encode_record(RecordKind::Snapshot, &*catalog).unwrap()].concat();
     assert_eq!(reason(&foreign), "damaged");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_restored_later_is_newer_than_what_was_restored_earlier() {
     let (first, second) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let backup = Backup::read(&taken().await.0).unwrap();
+    let backup = RegistryBackup::read(&taken().await.0).unwrap();
     let restored = |dir: &tempfile::TempDir, after: u64| {
         let config = StoreConfig::new(dir.path(), NodeId(9));
         restore(&config, backup.clone(), backup.catalog.clone(), backup.created_at + after).unwrap()

@@ -1,10 +1,10 @@
 //! openraft's own suite for stores.
 
-use crate::disk::Disk;
+use crate::disk::RegistryDisk;
 use crate::log::LogStore;
 use crate::machine::StateMachine;
 use crate::raft::{StorageError, TypeConfig};
-use crate::replica::Replica;
+use crate::replica::CatalogReplica;
 use causeway_model::NodeId;
 use openraft::testing::{StoreBuilder, Suite};
 use std::sync::Arc;
@@ -15,8 +15,8 @@ struct Builder;
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError> {
         let dir = tempfile::tempdir().unwrap();
-        let disk = Disk::open(dir.path(), NodeId(1)).await.unwrap();
-        let machine = StateMachine::load(disk.clone(), Arc::new(Replica::new())).await.unwrap();
+        let disk = RegistryDisk::open(dir.path(), NodeId(1)).await.unwrap();
+        let machine = StateMachine::load(disk.clone(), Arc::new(CatalogReplica::new())).await.unwrap();
         Ok((dir, LogStore::new(disk), machine))
     }
 }

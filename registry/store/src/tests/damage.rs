@@ -1,9 +1,9 @@
 //! Files that are not what was written.
 
 use super::mesh::{Mesh, init, set_port};
-use crate::disk::{Disk, LOG, STATE};
-use crate::envelope::{Kind, seal};
-use crate::member::{DiskId, Owner};
+use crate::disk::{LOG, RegistryDisk, STATE};
+use crate::member::{DatabaseOwner, DiskId};
+use crate::record::{RecordKind, encode_record};
 use crate::{StoreConfig, StoreError, examine};
 use causeway_model::NodeId;
 use redb::{Database, ReadableTable};
@@ -27,7 +27,7 @@ pub(super) async fn written() -> (TempDir, PathBuf) {
 }
 
 async fn open_error(dir: &Path) -> Option<StoreError> {
-    Disk::open(dir, NodeId(1)).await.err()
+    RegistryDisk::open(dir, NodeId(1)).await.err()
 }
 
 fn assert_named(error: &StoreError, path: &Path) {
@@ -41,7 +41,7 @@ struct Rows {
     state: Vec<(String, Vec<u8>)>,
 }
 
-async fn rows(disk: &Arc<Disk>) -> Rows {
+async fn rows(disk: &Arc<RegistryDisk>) -> Rows {
     let read = disk.read(|transaction| {
         let mut rows = Rows { log: Vec::new(), state: Vec::new() };
         for row in transaction.open_table(LOG)?.iter()? {
@@ -64,7 +64,7 @@ async fn refused_or_whole(dir: &Path, bytes: &[u8], whole: &Rows, what: &str) ->
     // whoever examines the file first is told the same, and leaves it as it is
     let report = examine(dir);
     assert!(std::fs::read(&path).unwrap() == bytes, "{what}: it was changed");
-    match Disk::open(dir, NodeId(1)).await {
+    match RegistryDisk::open(dir, NodeId(1)).await {
         Err(error) => {
             assert_eq!(error.reason(), "corrupt", "{what}: {error}");
             assert_named(&error, &path);
@@ -82,7 +82,7 @@ async fn refused_or_whole(dir: &Path, bytes: &[u8], whole: &Rows, what: &str) ->
 
 /// The same file, opened and closed once more as each check does it, and its rows.
 async fn settled(dir: &Path, path: &Path) -> (Vec<u8>, Rows) {
-    let disk = Disk::open(dir, NodeId(1)).await.unwrap();
+    let disk = RegistryDisk::open(dir, NodeId(1)).await.unwrap();
     let whole = rows(&disk).await;
     disk.close().await.unwrap();
     (std::fs::read(path).unwrap(), whole)
@@ -165,7 +165,7 @@ async fn a_missing_log_entry_is_refused() {
 
 #[tokio::test]
 async fn a_missing_owner_or_snapshot_is_refused() {
-    for kind in [Kind::Identity, Kind::Snapshot, Kind::SnapshotMeta] {
+    for kind in [RecordKind::Identity, RecordKind::Snapshot, RecordKind::SnapshotMeta] {
         let (dir, path) = written().await;
         with_database(&path, |transaction| {
             transaction.open_table(STATE).unwrap().remove(kind.name()).unwrap().unwrap();
@@ -180,8 +180,8 @@ async fn a_missing_owner_or_snapshot_is_refused() {
 async fn a_later_release_is_told_from_damage() {
     let (dir, path) = written().await;
     with_database(&path, |transaction| {
-        let record = crate::envelope::seal_as(Kind::Vote, 2, b"something else");
-        transaction.open_table(STATE).unwrap().insert(Kind::Vote.name(), record.as_slice()).unwrap();
+        let record = crate::record::seal_as(RecordKind::Vote, 2, b"something else");
+        transaction.open_table(STATE).unwrap().insert(RecordKind::Vote.name(), record.as_slice()).unwrap();
     });
     let error = open_error(dir.path()).await.unwrap();
     assert_eq!(error, StoreError::Newer { path, what: "vote".into(), found: 2, known: 1 });
@@ -191,9 +191,9 @@ async fn a_later_release_is_told_from_damage() {
 async fn a_record_in_another_ones_place_is_refused() {
     let (dir, path) = written().await;
     with_database(&path, |transaction| {
-        let owner = Owner { node: NodeId(1), disk: DiskId(1) };
-        let record = seal(Kind::Identity, &owner).unwrap();
-        transaction.open_table(STATE).unwrap().insert(Kind::Vote.name(), record.as_slice()).unwrap();
+        let owner = DatabaseOwner { node: NodeId(1), disk: DiskId(1) };
+        let record = encode_record(RecordKind::Identity, &owner).unwrap();
+        transaction.open_table(STATE).unwrap().insert(RecordKind::Vote.name(), record.as_slice()).unwrap();
     });
     let error = open_error(dir.path()).await.unwrap();
     assert_eq!(error.reason(), "corrupt", "{error}");
@@ -203,7 +203,7 @@ async fn a_record_in_another_ones_place_is_refused() {
 async fn an_unfinished_birth_is_forgotten() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("registry.redb.new"), b"half").unwrap();
-    let disk = Disk::open(dir.path(), NodeId(1)).await.unwrap();
+    let disk = RegistryDisk::open(dir.path(), NodeId(1)).await.unwrap();
     disk.close().await.unwrap();
     assert!(!dir.path().join("registry.redb.new").exists());
 }

@@ -2,12 +2,12 @@
 
 use super::damage::{with_database, written};
 use super::mesh::{Mesh, init, set_port};
-use crate::disk::{Disk, LOG, STATE};
-use crate::envelope::{Kind, seal, unseal};
-use crate::examine::examined;
-use crate::format::{Ballot, EntryId, LogEntry};
-use crate::raft::{Entry, EntryPayload};
-use crate::{Report, StoreConfig, StoreError, examine};
+use crate::disk::{LOG, RegistryDisk, STATE};
+use crate::examine::examine_with_catalog;
+use crate::format::{EntryId, LogEntry, StoredVote};
+use crate::raft::{EntryPayload, RaftEntry};
+use crate::record::{RecordKind, decode_record, encode_record};
+use crate::{DatabaseReport, StoreConfig, StoreError, examine};
 use causeway_catalog::{AllocateVips, Catalog, Command};
 use causeway_model::{NodeId, Revision, VipName};
 use redb::ReadableTable;
@@ -17,7 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The faults as what and cause.
-fn faults(report: &Report) -> Vec<(String, String)> {
+fn faults(report: &DatabaseReport) -> Vec<(String, String)> {
     let parts = |fault: &StoreError| match fault {
         StoreError::Corrupt { path, what, cause } => {
             assert_eq!(*path, report.path);
@@ -34,7 +34,7 @@ fn fault(what: &str, cause: &str) -> (String, String) {
 
 /// What a start ends with.
 async fn refusal(dir: &Path) -> StoreError {
-    Disk::open(dir, NodeId(1)).await.unwrap_err()
+    RegistryDisk::open(dir, NodeId(1)).await.unwrap_err()
 }
 
 #[tokio::test]
@@ -78,15 +78,15 @@ async fn the_replayed_log_is_what_the_state_machine_says() {
     }
     let catalog = registry.catalog();
     mesh.stop(1).await;
-    let (report, replayed) = examined(dir.path());
+    let (report, replayed) = examine_with_catalog(dir.path());
     assert_eq!((report.revision, report.faults), (catalog.revision(), vec![]));
     assert!(report.snapshot.unwrap() < report.revision, "some of it was replayed");
     assert_eq!(replayed.as_ref(), Some(&*catalog));
     // the mark of what is committed is written late, and the only voter needs none
     with_database(&dir.path().join("registry.redb"), |transaction| {
-        transaction.open_table(STATE).unwrap().remove(Kind::Committed.name()).unwrap();
+        transaction.open_table(STATE).unwrap().remove(RecordKind::Committed.name()).unwrap();
     });
-    let (unmarked, replayed) = examined(dir.path());
+    let (unmarked, replayed) = examine_with_catalog(dir.path());
     assert_eq!((unmarked.committed, replayed.as_ref()), (unmarked.last, Some(&*catalog)));
 }
 
@@ -107,7 +107,7 @@ async fn a_database_in_use_is_told_as_that() {
 async fn whoever_looks_keeps_no_gateway_from_starting() {
     let (dir, path) = written().await;
     let mut opened = None;
-    let looked = crate::disk::look(&path, |_, _| {
+    let looked = crate::disk::inspect(&path, |_, _| {
         // at the first entry: in the middle of the look
         opened
             .get_or_insert_with(|| redb::Database::open(&path).map(drop).map_err(|error| error.to_string()));
@@ -131,9 +131,9 @@ async fn every_damaged_record_is_told_with_the_words_of_a_start() {
             log.insert(index, record.as_slice()).unwrap();
         }
         let mut state = transaction.open_table(STATE).unwrap();
-        let mut record = state.get(Kind::Snapshot.name()).unwrap().unwrap().value().to_vec();
+        let mut record = state.get(RecordKind::Snapshot.name()).unwrap().unwrap().value().to_vec();
         *record.last_mut().unwrap() ^= 1;
-        state.insert(Kind::Snapshot.name(), record.as_slice()).unwrap();
+        state.insert(RecordKind::Snapshot.name(), record.as_slice()).unwrap();
     });
     let report = examine(dir.path());
     let checksum = "its checksum does not match";
@@ -146,7 +146,7 @@ async fn every_damaged_record_is_told_with_the_words_of_a_start() {
     let said = refusal(dir.path()).await;
     assert_eq!(report.faults[0], said);
     assert!(
-        said.to_string().ends_with(said.way_out()) && said.way_out().contains("restore a backup"),
+        said.to_string().ends_with(said.advice()) && said.advice().contains("restore a backup"),
         "{said}"
     );
     // the rest is told all the same
@@ -161,8 +161,12 @@ async fn what_does_not_fit_together_is_told() {
         with_database(path, |transaction| {
             transaction.open_table(LOG).unwrap().retain_in(last - 1.., |_, _| false).unwrap();
             let end = EntryId { term: 1, node: 1, index: last };
-            let record = seal(Kind::Committed, &end).unwrap();
-            transaction.open_table(STATE).unwrap().insert(Kind::Committed.name(), record.as_slice()).unwrap();
+            let record = encode_record(RecordKind::Committed, &end).unwrap();
+            transaction
+                .open_table(STATE)
+                .unwrap()
+                .insert(RecordKind::Committed.name(), record.as_slice())
+                .unwrap();
         });
         fault("log", &format!("its end is missing: {last} was committed"))
     };
@@ -176,8 +180,13 @@ async fn what_does_not_fit_together_is_told() {
     let forgotten = |path: &Path| {
         let last = last(path);
         with_database(path, |transaction| {
-            let record = seal(Kind::Vote, &Ballot { term: 0, node: 1, committed: false }).unwrap();
-            transaction.open_table(STATE).unwrap().insert(Kind::Vote.name(), record.as_slice()).unwrap();
+            let record =
+                encode_record(RecordKind::Vote, &StoredVote { term: 0, node: 1, committed: false }).unwrap();
+            transaction
+                .open_table(STATE)
+                .unwrap()
+                .insert(RecordKind::Vote.name(), record.as_slice())
+                .unwrap();
         });
         fault("vote", &format!("it is of term 0, and log entry {last} of term 1"))
     };
@@ -185,8 +194,8 @@ async fn what_does_not_fit_together_is_told() {
         let last = last(path);
         with_database(path, |transaction| {
             let id = EntryId { term: 0, node: 1, index: last };
-            let entry = Entry { log_id: id.into(), payload: EntryPayload::Blank };
-            let record = seal(Kind::Entry, &LogEntry::from(entry)).unwrap();
+            let entry = RaftEntry { log_id: id.into(), payload: EntryPayload::Blank };
+            let record = encode_record(RecordKind::Entry, &LogEntry::from(entry)).unwrap();
             transaction.open_table(LOG).unwrap().insert(last, record.as_slice()).unwrap();
         });
         fault(&format!("log entry {last}"), "its term is 0, and 1 before it")
@@ -211,16 +220,16 @@ async fn a_snapshot_that_is_not_of_this_log_is_told() {
     assert!(report.first.unwrap() <= covered, "some entries are kept");
     with_database(&path, |transaction| {
         let mut state = transaction.open_table(STATE).unwrap();
-        let other = seal(Kind::Snapshot, &Catalog::new()).unwrap();
-        let right = state.get(Kind::Snapshot.name()).unwrap().unwrap().value().to_vec();
-        assert!(unseal::<Catalog>(Kind::Snapshot, &right).unwrap().revision().0 <= covered);
+        let other = encode_record(RecordKind::Snapshot, &Catalog::new()).unwrap();
+        let right = state.get(RecordKind::Snapshot.name()).unwrap().unwrap().value().to_vec();
+        assert!(decode_record::<Catalog>(RecordKind::Snapshot, &right).unwrap().revision().0 <= covered);
         // a whole catalog, whose audit knows of other commands
-        let mut foreign: Catalog = unseal(Kind::Snapshot, &other).unwrap();
+        let mut foreign: Catalog = decode_record(RecordKind::Snapshot, &other).unwrap();
         for revision in [1, covered] {
             drop(foreign.apply(Revision(revision), &init()));
         }
-        let record = seal(Kind::Snapshot, &foreign).unwrap();
-        state.insert(Kind::Snapshot.name(), record.as_slice()).unwrap();
+        let record = encode_record(RecordKind::Snapshot, &foreign).unwrap();
+        state.insert(RecordKind::Snapshot.name(), record.as_slice()).unwrap();
     });
     let report = examine(dir.path());
     let named = |fault: &(String, String)| fault.0 == "snapshot" && fault.1.ends_with(", update-gateway");

@@ -4,7 +4,7 @@ use super::mesh::{Cut, SOON, port, set_port, until};
 use super::voting::Voters;
 use crate::{Registry, RegistryRole};
 use causeway_model::Revision;
-use causeway_wire::peer::Method;
+use causeway_wire::peer::RegistryMethod;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::{Duration, Instant};
@@ -205,7 +205,7 @@ async fn a_member_that_was_away_for_long_gets_a_snapshot() {
         group.node(slow).wait_applied(end, SOON).await.unwrap();
         // a voter that was cut off may come back with a newer term, and depose the leader
         let mut seen = group.mesh.seen.lock().unwrap().clone().into_iter();
-        assert!(seen.any(|(_, method)| method == Method::Snapshot), "node {slow}");
+        assert!(seen.any(|(_, method)| method == RegistryMethod::Snapshot), "node {slow}");
         assert_kept(&written, group.node(slow));
     }
     group.stop(&[1, 2, 3, 4]).await;

@@ -1,10 +1,10 @@
 //! A disk that fails while it is used.
 
 use super::mesh::{Mesh, init, port, set_port, until};
-use crate::disk::Disk;
+use crate::disk::RegistryDisk;
 use crate::{Registry, RegistryRole, StoreConfig};
 use causeway_model::NodeId;
-use causeway_wire::peer::Method;
+use causeway_wire::peer::RegistryMethod;
 use redb::StorageBackend;
 use redb::backends::InMemoryBackend;
 use std::io;
@@ -57,7 +57,7 @@ impl StorageBackend for Filling {
 async fn a_full_disk_ends_the_part_that_the_node_takes_and_is_reported() {
     let full = Arc::new(AtomicBool::new(false));
     let backend = Filling { inner: InMemoryBackend::new(), full: full.clone() };
-    let disk = Disk::on_backend(PathBuf::from("/state/registry.redb"), backend, NodeId(1));
+    let disk = RegistryDisk::on_backend(PathBuf::from("/state/registry.redb"), backend, NodeId(1));
     let config = StoreConfig::new("/state", NodeId(1));
     let registry = Registry::start(&config, disk, Arc::new(Mesh::default()).port(1)).await.unwrap();
     registry.initialise(init()).await.unwrap();
@@ -76,6 +76,6 @@ async fn a_full_disk_ends_the_part_that_the_node_takes_and_is_reported() {
     // space alone does not bring it back: it may have forgotten what it acknowledged
     full.store(false, Ordering::Relaxed);
     assert_eq!(registry.propose(set_port(4)).await.unwrap_err().reason(), "registry-failed");
-    let refused = registry.handle_call(NodeId(2), Method::ReadIndex, vec![1]).await.unwrap_err();
+    let refused = registry.handle_call(NodeId(2), RegistryMethod::ReadIndex, vec![1]).await.unwrap_err();
     assert_eq!(refused.reason(), "registry-stopped");
 }

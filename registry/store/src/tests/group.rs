@@ -2,9 +2,9 @@
 
 use super::mesh::{Cut, Mesh, init, port, refused_command, set_port, until};
 use crate::{ProposeError, Registry, RegistryRole, StoreConfig};
-use causeway_catalog::Outcome;
+use causeway_catalog::CommandOutcome;
 use causeway_model::{NodeId, Revision};
-use causeway_wire::peer::Method;
+use causeway_wire::peer::RegistryMethod;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
@@ -60,8 +60,8 @@ async fn learners_follow_and_pass_changes_on() {
     assert_eq!(two.catalog(), one.catalog());
 
     let done = three.propose(set_port(3)).await.unwrap();
-    assert_eq!(done.outcome, Outcome::Done);
-    assert!(group.mesh.seen.lock().unwrap().contains(&(NodeId(3), Method::Propose)));
+    assert_eq!(done.outcome, CommandOutcome::Done);
+    assert!(group.mesh.seen.lock().unwrap().contains(&(NodeId(3), RegistryMethod::Propose)));
     group.all_at(done.revision).await;
     assert_eq!([port(one), port(two), port(three)], [Some(3); 3]);
     let refused = two.propose(init()).await.unwrap_err();
@@ -86,7 +86,7 @@ async fn without_the_voter_changes_are_refused_soon_and_reads_go_on() {
         group.all_at(done.revision).await;
         group.mesh.cut(1, how);
         // a leader that was heard a moment ago gets the benefit of the doubt: then the outcome of a call is unknown
-        until("the leader is silent", || !two.heard_lately(NodeId(1))).await;
+        until("the leader is silent", || !two.leader_seen_recently(NodeId(1))).await;
         let asked = Instant::now();
         let error = two.propose(set_port(3)).await.unwrap_err();
         assert!(asked.elapsed() < Duration::from_secs(3), "{how:?}: {:?}", asked.elapsed());
@@ -99,7 +99,7 @@ async fn without_the_voter_changes_are_refused_soon_and_reads_go_on() {
 
         group.mesh.heal(1);
         until("the leader is back", || two.status().leader == Some(NodeId(1))).await;
-        assert_eq!(two.propose(set_port(4)).await.unwrap().outcome, Outcome::Done);
+        assert_eq!(two.propose(set_port(4)).await.unwrap().outcome, CommandOutcome::Done);
         group.stop().await;
     }
 }
@@ -144,7 +144,7 @@ async fn a_learner_that_lost_its_disk_is_filled_again() {
     let done = group.nodes[0].propose(set_port(3)).await.unwrap();
     group.all_at(done.revision).await;
     assert_eq!(group.nodes[1].catalog(), group.nodes[0].catalog());
-    assert_eq!(group.nodes[1].propose(set_port(4)).await.unwrap().outcome, Outcome::Done);
+    assert_eq!(group.nodes[1].propose(set_port(4)).await.unwrap().outcome, CommandOutcome::Done);
     group.stop().await;
 }
 
@@ -181,7 +181,7 @@ async fn a_newcomer_gets_a_snapshot_in_chunks_once_the_log_is_compacted() {
     let done = one.propose(set_port(200)).await.unwrap();
     two.wait_applied(done.revision, super::mesh::SOON).await.unwrap();
     assert_eq!(two.catalog(), one.catalog());
-    assert!(mesh.seen.lock().unwrap().contains(&(NodeId(1), Method::Snapshot)));
+    assert!(mesh.seen.lock().unwrap().contains(&(NodeId(1), RegistryMethod::Snapshot)));
     let before = two.catalog();
     mesh.stop(2).await;
     let two = mesh.open_with(config(2, &dirs[1])).await.unwrap();

@@ -3,11 +3,11 @@
 use super::mesh::{SOON, port, set_port, until};
 use super::voting::{Voters, ids};
 use crate::RegistryRole;
-use crate::disk::{Disk, Fault, LOG};
-use crate::envelope::{Kind, seal};
+use crate::disk::{DatabaseError, LOG, RegistryDisk};
 use crate::format::{EntryId, LogEntry};
-use crate::member::Member;
-use crate::raft::{Entry, EntryPayload, Membership};
+use crate::member::RaftMember;
+use crate::raft::{EntryPayload, RaftEntry, RaftMembership};
+use crate::record::{RecordKind, encode_record};
 use causeway_model::NodeId;
 use redb::ReadableTable;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,18 +15,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The log's end in `dir`.
-async fn last(disk: &Arc<Disk>) -> EntryId {
+async fn last(disk: &Arc<RegistryDisk>) -> EntryId {
     let read = disk.read(|transaction| {
         let log = transaction.open_table(LOG)?;
         let (_, record) = log.last()?.unwrap();
-        let entry: LogEntry = crate::envelope::unseal(Kind::Entry, record.value()).unwrap();
+        let entry: LogEntry = crate::record::decode_record(RecordKind::Entry, record.value()).unwrap();
         Ok(entry.id)
     });
     read.await.unwrap()
 }
 
-async fn open(dir: &Path, node: u64) -> Arc<Disk> {
-    Disk::open(dir, NodeId(node)).await.unwrap()
+async fn open(dir: &Path, node: u64) -> Arc<RegistryDisk> {
+    RegistryDisk::open(dir, NodeId(node)).await.unwrap()
 }
 
 /// Writes into every log what a leader writes there first when it gives votes to all of the nodes: 1 voted alone.
@@ -35,17 +35,19 @@ async fn begin_change(group: &Voters, nodes: &[u64]) {
     for (dir, &node) in group.dirs.iter().zip(nodes) {
         disks.push(open(dir.path(), node).await);
     }
-    let all = nodes.iter().zip(&disks).map(|(&node, disk)| (node, Member { disk: Some(disk.id()) }));
+    let all = nodes.iter().zip(&disks).map(|(&node, disk)| (node, RaftMember { disk: Some(disk.id()) }));
     let joint = vec![BTreeSet::from([1]), nodes.iter().copied().collect()];
-    let membership = Membership::new(joint, all.collect::<BTreeMap<_, _>>());
+    let membership = RaftMembership::new(joint, all.collect::<BTreeMap<_, _>>());
     for disk in disks {
         let before = last(&disk).await;
         let id = EntryId { index: before.index + 1, ..before };
         let payload = EntryPayload::Membership(membership.clone());
-        let record = seal(Kind::Entry, &LogEntry::from(Entry { log_id: id.into(), payload })).unwrap();
+        let record =
+            encode_record(RecordKind::Entry, &LogEntry::from(RaftEntry { log_id: id.into(), payload }))
+                .unwrap();
         let written = disk.write(move |transaction| {
             transaction.open_table(LOG)?.insert(id.index, record.as_slice())?;
-            Ok::<_, Fault>(())
+            Ok::<_, DatabaseError>(())
         });
         written.await.unwrap();
         disk.close().await.unwrap();

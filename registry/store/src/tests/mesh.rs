@@ -1,13 +1,13 @@
 //! Registries of one process that call each other, and commands for them.
 
 use crate::message::SNAPSHOT_CHUNK;
-use crate::{CallError, CallFuture, MAX_BODY, PeerCalls, Registry, StoreConfig, StoreError};
+use crate::{MAX_BODY, RaftCallError, RaftCallFuture, RaftTransport, Registry, StoreConfig, StoreError};
 use causeway_catalog::{
     AddGateway, Command, CommandBody, DeclarePorts, DrainGateway, InitCluster, UpdateGateway,
 };
 use causeway_model::*;
 use causeway_wire::codec::to_vec_unlimited;
-use causeway_wire::peer::Method;
+use causeway_wire::peer::RegistryMethod;
 use futures_util::future::join_all;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::Path;
@@ -35,7 +35,7 @@ pub(super) struct Mesh {
     /// From whom to whom nothing gets through.
     one_way: Mutex<HashSet<(NodeId, NodeId)>>,
     /// Which methods were called, by whom.
-    pub(super) seen: Mutex<HashSet<(NodeId, Method)>>,
+    pub(super) seen: Mutex<HashSet<(NodeId, RegistryMethod)>>,
 }
 
 /// One node's way into the network.
@@ -44,25 +44,26 @@ struct Port {
     mesh: Arc<Mesh>,
 }
 
-impl PeerCalls for Port {
-    fn call(&self, to: NodeId, method: Method, body: Vec<u8>, timeout: Duration) -> CallFuture {
+impl RaftTransport for Port {
+    fn call(&self, to: NodeId, method: RegistryMethod, body: Vec<u8>, timeout: Duration) -> RaftCallFuture {
         assert!(body.len() <= MAX_BODY, "{method:?} of {} bytes", body.len());
         let (from, mesh) = (self.from, self.mesh.clone());
         Box::pin(async move {
             mesh.seen.lock().unwrap().insert((from, method));
             match mesh.way(from, to) {
-                Err(Cut::Refused) => Err(CallError::Unreachable("the link is cut".into())),
+                Err(Cut::Refused) => Err(RaftCallError::Unreachable("the link is cut".into())),
                 Err(Cut::Swallowed) => {
                     sleep(timeout).await;
-                    Err(CallError::Timeout)
+                    Err(RaftCallError::Timeout)
                 }
                 Ok(node) => {
                     let call = tokio::spawn(async move { node.handle_call(from, method, body).await });
-                    let answer = tokio::time::timeout(timeout, call).await.map_err(|_| CallError::Timeout)?;
-                    let answer = answer.map_err(|_| CallError::Timeout)??;
+                    let answer =
+                        tokio::time::timeout(timeout, call).await.map_err(|_| RaftCallError::Timeout)?;
+                    let answer = answer.map_err(|_| RaftCallError::Timeout)??;
                     if mesh.way(to, from).is_err() {
                         sleep(timeout).await;
-                        return Err(CallError::Timeout);
+                        return Err(RaftCallError::Timeout);
                     }
                     assert!(answer.len() <= MAX_BODY);
                     Ok(answer)
@@ -128,7 +129,7 @@ impl Mesh {
     }
 
     /// A port for a registry that nobody calls.
-    pub(super) fn port(self: &Arc<Self>, node: u64) -> Arc<dyn PeerCalls> {
+    pub(super) fn port(self: &Arc<Self>, node: u64) -> Arc<dyn RaftTransport> {
         Arc::new(Port { from: NodeId(node), mesh: self.clone() })
     }
 }

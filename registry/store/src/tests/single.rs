@@ -2,7 +2,7 @@
 
 use super::mesh::{Mesh, SOON, init, port, refused_command, set_port};
 use crate::{InitError, ProposeError, Registry, RegistryRole, StoreConfig, StoreError};
-use causeway_catalog::{Event, Outcome, Refusal, Replay};
+use causeway_catalog::{CatalogEvent, CommandOutcome, EventReplay, Refusal};
 use causeway_model::{NodeId, Revision};
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ async fn everything_is_there_after_a_restart() {
     assert_eq!(registry.propose(set_port(2)).await, Err(ProposeError::NotInitialised));
     assert_eq!(registry.initialise(set_port(2)).await, Err(InitError::NotInit("update-gateway")));
     let first = registry.initialise(init()).await.unwrap();
-    assert_eq!(first.outcome, Outcome::Done);
+    assert_eq!(first.outcome, CommandOutcome::Done);
     assert!(registry.is_initialised());
     assert_eq!(registry.initialise(init()).await, Err(InitError::AlreadyInitialised));
     let second = registry.propose(set_port(2)).await.unwrap();
@@ -31,7 +31,7 @@ async fn everything_is_there_after_a_restart() {
     let again = mesh.open(dir.path(), 1).await;
     assert_eq!(again.catalog(), before);
     assert!(again.is_initialised());
-    assert_eq!(again.propose(set_port(3)).await.unwrap().outcome, Outcome::Done);
+    assert_eq!(again.propose(set_port(3)).await.unwrap().outcome, CommandOutcome::Done);
     assert_eq!(port(&again), Some(3));
     mesh.stop(1).await;
 }
@@ -48,8 +48,8 @@ async fn the_catalog_decides_and_watchers_are_told() {
     let end = registry.propose(set_port(2)).await.unwrap().revision;
     let seen = tokio::time::timeout(SOON, watch.wait_for(|catalog| catalog.revision() == end)).await;
     assert_eq!(*seen.unwrap().unwrap(), registry.catalog());
-    let Replay::Deltas(deltas) = registry.events_since(start) else { panic!("the log reaches back") };
-    assert_eq!(deltas, [(end, Event::GatewaysChanged)]);
+    let EventReplay::Deltas(deltas) = registry.events_since(start) else { panic!("the log reaches back") };
+    assert_eq!(deltas, [(end, CatalogEvent::GatewaysChanged)]);
     assert_eq!(registry.current().await.unwrap().revision(), end);
     let lagging = registry.wait_applied(Revision(end.0 + 1), Duration::from_millis(1)).await.unwrap_err();
     assert_eq!(lagging.wanted, Revision(end.0 + 1));
@@ -98,7 +98,7 @@ async fn a_log_that_was_compacted_comes_back_from_its_snapshot() {
     mesh.stop(1).await;
     let again = mesh.open_with(config).await.unwrap();
     assert_eq!(again.catalog(), before);
-    assert_eq!(again.propose(set_port(99)).await.unwrap().outcome, Outcome::Done);
+    assert_eq!(again.propose(set_port(99)).await.unwrap().outcome, CommandOutcome::Done);
     mesh.stop(1).await;
 }
 

@@ -219,7 +219,7 @@ async fn a_voter_that_lost_its_disk_takes_no_part_until_it_is_added_again() {
 
     // with its help nobody is elected
     group.mesh.kill(1).await;
-    until("its leader is silent", || !group.node(2).heard_lately(NodeId(1))).await;
+    until("its leader is silent", || !group.node(2).leader_seen_recently(NodeId(1))).await;
     let error = group.node(2).propose(set_port(4)).await.unwrap_err();
     assert_eq!(error.reason(), "no-quorum", "{error}");
     let others = [group.node(2).status().leader, group.node(3).status().leader];

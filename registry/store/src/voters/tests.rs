@@ -5,10 +5,10 @@ fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
     ids.iter().copied().map(NodeId).collect()
 }
 
-fn fine(node: u64) -> Candidate {
-    Candidate {
+fn fine(node: u64) -> VoterCandidate {
+    VoterCandidate {
         node: NodeId(node),
-        signs: true,
+        is_signer: true,
         alive: true,
         unready: false,
         draining: false,
@@ -18,15 +18,15 @@ fn fine(node: u64) -> Candidate {
     }
 }
 
-fn dead(node: u64, secs: u64) -> Candidate {
-    Candidate { alive: false, behind: None, dead_for: Some(Duration::from_secs(secs)), ..fine(node) }
+fn dead(node: u64, secs: u64) -> VoterCandidate {
+    VoterCandidate { alive: false, behind: None, dead_for: Some(Duration::from_secs(secs)), ..fine(node) }
 }
 
-fn draining(node: u64) -> Candidate {
-    Candidate { draining: true, ..fine(node) }
+fn draining(node: u64) -> VoterCandidate {
+    VoterCandidate { draining: true, ..fine(node) }
 }
 
-fn all(ids: std::ops::RangeInclusive<u64>) -> Vec<Candidate> {
+fn all(ids: std::ops::RangeInclusive<u64>) -> Vec<VoterCandidate> {
     ids.map(fine).collect()
 }
 
@@ -41,18 +41,18 @@ fn a_group_grows_by_two() {
 
 #[test]
 fn only_who_caught_up_and_signs_gets_a_vote() {
-    let behind = |behind| Candidate { behind, ..fine(3) };
-    let forwarder = Candidate { signs: false, ..fine(3) };
-    for third in [behind(None), behind(Some(CAUGHT_UP + 1)), forwarder, draining(3), dead(3, 1)] {
+    let behind = |behind| VoterCandidate { behind, ..fine(3) };
+    let forwarder = VoterCandidate { is_signer: false, ..fine(3) };
+    for third in [behind(None), behind(Some(MAX_VOTER_LAG + 1)), forwarder, draining(3), dead(3, 1)] {
         assert_eq!(choose_voters(&nodes(&[1]), &[fine(1), fine(2), third]), None);
     }
-    let third = behind(Some(CAUGHT_UP));
+    let third = behind(Some(MAX_VOTER_LAG));
     assert_eq!(choose_voters(&nodes(&[1]), &[fine(1), fine(2), third]), Some(nodes(&[1, 2, 3])));
 }
 
 #[test]
 fn who_drains_or_died_is_replaced_if_somebody_can() {
-    for gone in [draining(3), dead(3, 30), Candidate { signs: false, ..fine(3) }] {
+    for gone in [draining(3), dead(3, 30), VoterCandidate { is_signer: false, ..fine(3) }] {
         let three = nodes(&[1, 2, 3]);
         let spare = [fine(1), fine(2), gone.clone(), fine(4)];
         assert_eq!(choose_voters(&three, &spare), Some(nodes(&[1, 2, 4])));
@@ -68,7 +68,7 @@ fn who_drains_or_died_is_replaced_if_somebody_can() {
 
 #[test]
 fn who_is_not_ready_gets_no_vote_and_keeps_the_one_it_has() {
-    let unready = |node| Candidate { unready: true, ..fine(node) };
+    let unready = |node| VoterCandidate { unready: true, ..fine(node) };
     assert_eq!(choose_voters(&nodes(&[1]), &[fine(1), fine(2), unready(3)]), None);
     assert_eq!(choose_voters(&nodes(&[1, 2, 3]), &[fine(1), fine(2), unready(3), fine(4)]), None);
 }
@@ -76,18 +76,34 @@ fn who_is_not_ready_gets_no_vote_and_keeps_the_one_it_has() {
 #[test]
 fn who_stops_gives_up_its_vote_when_the_others_need_it() {
     let three = nodes(&[1, 2, 3]);
-    assert_eq!(successors(&three, NodeId(3), &all(1..=4)), Some(nodes(&[1, 2, 4])), "it is replaced");
-    assert_eq!(successors(&three, NodeId(3), &all(1..=3)), None, "two of three suffice, and it comes back");
-    assert_eq!(successors(&three, NodeId(4), &all(1..=4)), None, "it has no vote");
+    assert_eq!(
+        voters_after_shutdown(&three, NodeId(3), &all(1..=4)),
+        Some(nodes(&[1, 2, 4])),
+        "it is replaced"
+    );
+    assert_eq!(
+        voters_after_shutdown(&three, NodeId(3), &all(1..=3)),
+        None,
+        "two of three suffice, and it comes back"
+    );
+    assert_eq!(voters_after_shutdown(&three, NodeId(4), &all(1..=4)), None, "it has no vote");
     // gateway 3 is away: the next one that stops would take the majority with it
     let away = [fine(1), fine(2), dead(3, 4)];
-    assert_eq!(successors(&three, NodeId(2), &away), Some(nodes(&[1])));
+    assert_eq!(voters_after_shutdown(&three, NodeId(2), &away), Some(nodes(&[1])));
     let back = [fine(1), fine(2), dead(3, 4), fine(4)];
-    assert_eq!(successors(&three, NodeId(2), &back), Some(nodes(&[1])), "never an even number");
-    let stopping = [fine(1), fine(2), Candidate { unready: true, ..fine(3) }];
-    assert_eq!(successors(&three, NodeId(2), &stopping), Some(nodes(&[1])), "another one stops, too");
-    assert_eq!(successors(&nodes(&[1]), NodeId(1), &all(1..=2)), Some(nodes(&[2])));
-    assert_eq!(successors(&nodes(&[1]), NodeId(1), &[fine(1), dead(2, 1)]), None, "nobody is left");
+    assert_eq!(voters_after_shutdown(&three, NodeId(2), &back), Some(nodes(&[1])), "never an even number");
+    let stopping = [fine(1), fine(2), VoterCandidate { unready: true, ..fine(3) }];
+    assert_eq!(
+        voters_after_shutdown(&three, NodeId(2), &stopping),
+        Some(nodes(&[1])),
+        "another one stops, too"
+    );
+    assert_eq!(voters_after_shutdown(&nodes(&[1]), NodeId(1), &all(1..=2)), Some(nodes(&[2])));
+    assert_eq!(
+        voters_after_shutdown(&nodes(&[1]), NodeId(1), &[fine(1), dead(2, 1)]),
+        None,
+        "nobody is left"
+    );
 }
 
 #[test]
@@ -116,7 +132,7 @@ fn an_even_group_becomes_odd() {
 
 #[test]
 fn zones_are_shared_out() {
-    let at = |node: u64, zone: &str| Candidate { zone: zone.into(), ..fine(node) };
+    let at = |node: u64, zone: &str| VoterCandidate { zone: zone.into(), ..fine(node) };
     let group = [at(1, "a"), at(2, "a"), at(3, "a"), at(4, "b"), at(5, "c")];
     assert_eq!(choose_voters(&nodes(&[1]), &group[..4]), Some(nodes(&[1, 2, 4])));
     let seven = [at(1, "a"), at(2, "a"), at(3, "a"), at(4, "a"), at(5, "a"), at(6, "b"), at(7, "c")];
@@ -126,26 +142,27 @@ fn zones_are_shared_out() {
 #[test]
 fn a_removal_is_made_up_for_or_shrinks_to_the_leader() {
     let three = nodes(&[1, 2, 3]);
-    let out =
-        |gone, leader, candidates: &[Candidate]| without(&three, NodeId(gone), NodeId(leader), candidates);
+    let out = |gone, leader, candidates: &[VoterCandidate]| {
+        voters_after_removal(&three, NodeId(gone), NodeId(leader), candidates)
+    };
     assert_eq!(out(3, 1, &all(1..=4)), Some(nodes(&[1, 2, 4])));
     assert_eq!(out(3, 2, &all(1..=3)), Some(nodes(&[2])), "to the leader");
     assert_eq!(out(3, 2, &[dead(1, 90), fine(2), fine(3)]), Some(nodes(&[2])));
     assert_eq!(out(3, 2, &[]), Some(nodes(&[2])), "gateways that are not known");
-    assert_eq!(without(&nodes(&[1]), NodeId(1), NodeId(1), &all(1..=2)), Some(nodes(&[2])));
-    assert_eq!(without(&nodes(&[1]), NodeId(1), NodeId(1), &all(1..=1)), None);
+    assert_eq!(voters_after_removal(&nodes(&[1]), NodeId(1), NodeId(1), &all(1..=2)), Some(nodes(&[2])));
+    assert_eq!(voters_after_removal(&nodes(&[1]), NodeId(1), NodeId(1), &all(1..=1)), None);
     let five = nodes(&[1, 2, 3, 4, 5]);
-    assert_eq!(without(&five, NodeId(1), NodeId(5), &all(1..=5)), Some(nodes(&[2, 3, 5])));
-    assert_eq!(without(&five, NodeId(1), NodeId(5), &all(1..=6)), Some(nodes(&[2, 3, 4, 5, 6])));
+    assert_eq!(voters_after_removal(&five, NodeId(1), NodeId(5), &all(1..=5)), Some(nodes(&[2, 3, 5])));
+    assert_eq!(voters_after_removal(&five, NodeId(1), NodeId(5), &all(1..=6)), Some(nodes(&[2, 3, 4, 5, 6])));
 }
 
-fn candidate(node: u64) -> impl Strategy<Value = Candidate> {
-    let behind = prop_oneof![Just(None), Just(Some(0)), Just(Some(CAUGHT_UP + 1))];
+fn candidate(node: u64) -> impl Strategy<Value = VoterCandidate> {
+    let behind = prop_oneof![Just(None), Just(Some(0)), Just(Some(MAX_VOTER_LAG + 1))];
     let zone = prop_oneof![Just("a"), Just("b"), Just("c")];
     (prop::bool::weighted(0.9), prop::bool::weighted(0.8), prop::bool::weighted(0.2), behind, zone, 0u64..60)
-        .prop_map(move |(signs, alive, draining, behind, zone, secs)| Candidate {
+        .prop_map(move |(is_signer, alive, draining, behind, zone, secs)| VoterCandidate {
             node: NodeId(node),
-            signs,
+            is_signer,
             alive,
             unready: false,
             draining,
@@ -155,7 +172,7 @@ fn candidate(node: u64) -> impl Strategy<Value = Candidate> {
         })
 }
 
-fn group() -> impl Strategy<Value = (BTreeSet<NodeId>, Vec<Candidate>)> {
+fn group() -> impl Strategy<Value = (BTreeSet<NodeId>, Vec<VoterCandidate>)> {
     let candidates: Vec<_> = (1..=9).map(candidate).collect();
     let current = prop::collection::btree_set((1u64..=9).prop_map(NodeId), 1..=7);
     (current, candidates, 3usize..=9).prop_map(|(current, mut candidates, known)| {
@@ -164,7 +181,7 @@ fn group() -> impl Strategy<Value = (BTreeSet<NodeId>, Vec<Candidate>)> {
     })
 }
 
-fn find(candidates: &[Candidate], node: NodeId) -> Option<&Candidate> {
+fn find(candidates: &[VoterCandidate], node: NodeId) -> Option<&VoterCandidate> {
     candidates.iter().find(|candidate| candidate.node == node)
 }
 
@@ -180,7 +197,7 @@ proptest! {
         prop_assert!(next.len() <= 5 || next.len() < current.len());
         // who is new may vote
         for node in next.difference(&current) {
-            prop_assert!(find(&candidates, *node).is_some_and(Candidate::ready));
+            prop_assert!(find(&candidates, *node).is_some_and(VoterCandidate::is_eligible));
         }
         // a majority of those that live stays, unless a lone one hands over
         let lives = |node: &&NodeId| find(&candidates, **node).is_some_and(|one| one.alive);
@@ -188,7 +205,7 @@ proptest! {
         let dropped = current.difference(&next).filter(lives).count();
         prop_assert!(dropped <= living / 2 || (living == 1 && !next.is_disjoint(&nodes(&[1,2,3,4,5,6,7,8,9]))));
         // who lives and should stay does, unless there were too many
-        let stays = |node: &&NodeId| find(&candidates, **node).is_some_and(|one| one.alive && one.stays());
+        let stays = |node: &&NodeId| find(&candidates, **node).is_some_and(|one| one.alive && one.may_keep_vote());
         let lost = current.difference(&next).filter(stays).count();
         prop_assert!(lost == 0 || current.len() % 2 == 0 || current.len() > 5);
         // three do not become one
@@ -199,7 +216,7 @@ proptest! {
     fn it_settles((current, candidates) in group()) {
         let Some(first) = choose_voters(&current, &candidates) else { return Ok(()) };
         let alive = |node: &&NodeId| find(&candidates, **node).is_some_and(|one| one.alive);
-        let go = |node: &&NodeId| alive(node) && !find(&candidates, **node).is_some_and(Candidate::stays);
+        let go = |node: &&NodeId| alive(node) && !find(&candidates, **node).is_some_and(VoterCandidate::may_keep_vote);
         let (living, going) = (current.iter().filter(alive).count(), current.iter().filter(go).count());
         // one step does, unless a majority is to go or the group is of no regular size
         if matches!(current.len(), 1 | 3 | 5) && going <= living / 2 {
@@ -218,7 +235,7 @@ proptest! {
     fn a_removal_leaves_an_odd_group((current, candidates) in group(), gone: prop::sample::Index, leader: prop::sample::Index) {
         let pick = |index: prop::sample::Index| current.iter().copied().nth(index.index(current.len())).unwrap();
         let (gone, leader) = (pick(gone), pick(leader));
-        match without(&current, gone, leader, &candidates) {
+        match voters_after_removal(&current, gone, leader, &candidates) {
             None => prop_assert!(current.len() == 1),
             Some(next) => {
                 prop_assert!(next.len() % 2 == 1 && !next.contains(&gone));

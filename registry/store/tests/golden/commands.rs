@@ -168,8 +168,8 @@ fn trust() -> Vec<Named> {
 
 /// Changes of what still is what it was; of the exports they are refused.
 fn guarded() -> Vec<Named> {
-    let guarded = |name, was, change: Change| (name, ChangeIf { was, change }.into());
-    let intent = LinkIntent {
+    let guarded = |name, was, change: ResourceChange| (name, ChangeIf { was, change }.into());
+    let intent = LinkPrecondition {
         merge_namespaces: MergeRule::All,
         stale: StalePolicy::EjectAfter { seconds: 70_000 },
         transit: true,
@@ -180,11 +180,11 @@ fn guarded() -> Vec<Named> {
     let declare = DeclarePorts { service: parsed("web.shop"), ports: ports() };
     let resume = PauseLink { cluster: parsed("phx"), paused: false };
     vec![
-        guarded("change-if-link-paused", Witness::Link(Some(intent)), resume.into()),
-        guarded("change-if-link-policy", Witness::Link(None), policy(StalePolicy::Fence).into()),
-        guarded("change-if-service", Witness::Service(Some(ports())), declare.into()),
-        guarded("change-if-exported", Witness::Export(Some(ExportTo::All)), export.into()),
-        guarded("change-if-unexported", Witness::Export(None), unexport.into()),
+        guarded("change-if-link-paused", Precondition::Link(Some(intent)), resume.into()),
+        guarded("change-if-link-policy", Precondition::Link(None), policy(StalePolicy::Fence).into()),
+        guarded("change-if-service", Precondition::Service(Some(ports())), declare.into()),
+        guarded("change-if-exported", Precondition::Export(Some(ExportTo::All)), export.into()),
+        guarded("change-if-unexported", Precondition::Export(None), unexport.into()),
     ]
 }
 
@@ -233,7 +233,8 @@ fn access() -> Vec<Named> {
         ("set-access-policy-of-a-namespace", set("closed.ops", wide.clone()).into()),
         (
             "change-if-access-policy",
-            ChangeIf { was: Witness::AccessPolicy(Some(wide)), change: set("closed.ops", all).into() }.into(),
+            ChangeIf { was: Precondition::AccessPolicy(Some(wide)), change: set("closed.ops", all).into() }
+                .into(),
         ),
         ("remove-access-policy", RemoveAccessPolicy { name: parsed("closed.ops") }.into()),
     ]
@@ -259,9 +260,9 @@ pub(crate) fn later() -> Vec<(&'static str, Command)> {
     let ports = vec![parsed("22/opaque"), parsed("80/tcp")].try_into().unwrap();
     let define = DefineService { service: parsed("payments.shop"), ports: crate::nouns::ports() };
     let changes = vec![
-        ChangeIf { was: Witness::Service(None), change: define.clone().into() },
+        ChangeIf { was: Precondition::Service(None), change: define.clone().into() },
         ChangeIf {
-            was: Witness::Export(None),
+            was: Precondition::Export(None),
             change: Export { service: parsed("payments.shop"), handle: ServiceHandle(8), to: ExportTo::All }
                 .into(),
         },
@@ -275,7 +276,7 @@ pub(crate) fn later() -> Vec<(&'static str, Command)> {
         ("define-service", define.clone().into()),
         (
             "change-if-defined",
-            ChangeIf { was: Witness::Service(Some(PortSet::default())), change: define.into() }.into(),
+            ChangeIf { was: Precondition::Service(Some(PortSet::default())), change: define.into() }.into(),
         ),
     ];
     named.map(|(name, body)| (name, Command { at: 1_700_000_000, by: "ops".into(), body })).into()
@@ -325,7 +326,8 @@ fn routes() -> Vec<Named> {
         ("set-route-that-says-nothing", set("plain.shop", plain.clone()).into()),
         (
             "change-if-route",
-            ChangeIf { was: Witness::Route(Some(plain)), change: set("plain.shop", canary).into() }.into(),
+            ChangeIf { was: Precondition::Route(Some(plain)), change: set("plain.shop", canary).into() }
+                .into(),
         ),
         ("remove-route", RemoveRoute { name: parsed("plain.shop") }.into()),
     ]
@@ -356,7 +358,8 @@ fn attestors() -> Vec<Named> {
         ("set-attestor-for-all", set("oke", open.clone()).into()),
         (
             "change-if-attestor",
-            ChangeIf { was: Witness::Attestor(Some(open.clone())), change: set("oke", one).into() }.into(),
+            ChangeIf { was: Precondition::Attestor(Some(open.clone())), change: set("oke", one).into() }
+                .into(),
         ),
         ("admit-workload", admit.into()),
         ("set-attestor", set("other", open).into()),

@@ -47,7 +47,7 @@ where
 
 /// A whole catalog. That of an earlier release need only read back: the words of its audit may be others.
 fn snapshot(name: &str, catalog: &Catalog) -> Sample {
-    let zeros = Catalog::lacks(catalog.layout()).unwrap();
+    let zeros = Catalog::missing_fields(catalog.layout()).unwrap();
     let written = move |catalog: &Catalog| {
         let mut bytes = to_vec_unlimited(catalog).unwrap();
         assert_eq!(
@@ -131,7 +131,7 @@ fn the_catalog_of_the_sample_has_something_of_everything() {
     assert!(catalog.cluster().is_some());
     assert!(catalog.services().count() > 0 && catalog.exports().count() > 0);
     assert!(catalog.links().count() > 0 && catalog.tokens().count() > 0 && catalog.invites().count() > 0);
-    assert_eq!((catalog.vips(), catalog.access_policies_after(None).count()), (2, 1));
+    assert_eq!((catalog.vip_count(), catalog.access_policies_after(None).count()), (2, 1));
     assert_eq!((catalog.routes_after(None).count(), catalog.attestors_after(None).count()), (1, 1));
     let refused = catalog.audit().filter(|entry| entry.refused.is_some()).count();
     assert!(refused > 0 && refused < commands::all().len() / 2, "{refused} commands were refused");

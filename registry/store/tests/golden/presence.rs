@@ -3,46 +3,52 @@
 use crate::folder::Sample;
 use crate::nouns::*;
 use causeway_model::{Health, WorkloadId};
-use causeway_presence::{Incarnation, Message, Row, RowChange, ServedService, TableDigest};
+use causeway_presence::{Incarnation, PresenceMessage, RowChange, TableDigest, WorkloadRow, WorkloadService};
 use causeway_wire::codec;
 use std::sync::Arc;
 
 /// Each message, with the name of its file.
-pub(crate) fn all() -> Vec<(&'static str, Message)> {
+pub(crate) fn all() -> Vec<(&'static str, PresenceMessage)> {
     let incarnation = Incarnation(1_700_000_000_000_000);
     let digest = TableDigest { count: 300, hash: u64::MAX };
     let gone = RowChange::Gone { workload: WorkloadId(9), seq: 300 };
     let messages = [
-        Message::Hello { incarnation, version: 300, digest },
-        Message::Deltas {
+        PresenceMessage::Hello { incarnation, version: 300, digest },
+        PresenceMessage::Deltas {
             incarnation,
             from: 290,
             to: 300,
             changes: vec![RowChange::Up(Arc::new(row(299))), gone],
         },
-        Message::Digest { incarnation, version: 300, digest },
-        Message::SnapshotRequest { incarnation, have: 290, full: true },
-        Message::Snapshot { incarnation, version: 300, part: 1, last: true, rows: vec![Arc::new(row(7))] },
-        Message::Heartbeat { incarnation, version: 300 },
+        PresenceMessage::Digest { incarnation, version: 300, digest },
+        PresenceMessage::SnapshotRequest { incarnation, have: 290, full: true },
+        PresenceMessage::Snapshot {
+            incarnation,
+            version: 300,
+            part: 1,
+            last: true,
+            rows: vec![Arc::new(row(7))],
+        },
+        PresenceMessage::Heartbeat { incarnation, version: 300 },
     ];
     messages.into_iter().map(|message| (name(&message), message)).collect()
 }
 
 /// A new variant does not compile here: give it a name, and an example above.
-fn name(message: &Message) -> &'static str {
+fn name(message: &PresenceMessage) -> &'static str {
     match message {
-        Message::Hello { .. } => "hello",
-        Message::Deltas { .. } => "deltas",
-        Message::Digest { .. } => "digest",
-        Message::SnapshotRequest { .. } => "snapshot-request",
-        Message::Snapshot { .. } => "snapshot",
-        Message::Heartbeat { .. } => "heartbeat",
+        PresenceMessage::Hello { .. } => "hello",
+        PresenceMessage::Deltas { .. } => "deltas",
+        PresenceMessage::Digest { .. } => "digest",
+        PresenceMessage::SnapshotRequest { .. } => "snapshot-request",
+        PresenceMessage::Snapshot { .. } => "snapshot",
+        PresenceMessage::Heartbeat { .. } => "heartbeat",
     }
 }
 
-pub(crate) fn sample(name: &str, message: Message) -> Sample {
+pub(crate) fn sample(name: &str, message: PresenceMessage) -> Sample {
     Sample::bytes(format!("presence.{name}"), codec::to_vec(&message).unwrap(), move |bytes| {
-        match codec::from_slice::<Message>(bytes) {
+        match codec::from_slice::<PresenceMessage>(bytes) {
             Ok(read) if read == message => read.check().map_err(|error| error.to_string()),
             Ok(read) => Err(format!("reads as {read:?}")),
             Err(error) => Err(error.to_string()),
@@ -50,9 +56,9 @@ pub(crate) fn sample(name: &str, message: Message) -> Sample {
     })
 }
 
-fn row(seq: u64) -> Row {
-    let served = |name, health| ServedService { name: parsed(name), ports: ports(), health };
-    Row {
+fn row(seq: u64) -> WorkloadRow {
+    let served = |name, health| WorkloadService { name: parsed(name), ports: ports(), health };
+    WorkloadRow {
         workload: WorkloadId(0x0102_0304_0506_0708),
         identity: identity(),
         services: vec![
@@ -73,12 +79,12 @@ fn row(seq: u64) -> Row {
 
 #[test]
 fn the_size_of_a_row_on_the_wire_is_never_underestimated() {
-    let empty = Row { services: Vec::new(), overlay: Vec::new(), ..row(0) };
-    let full = Row {
+    let empty = WorkloadRow { services: Vec::new(), overlay: Vec::new(), ..row(0) };
+    let full = WorkloadRow {
         workload: WorkloadId(u64::MAX),
-        older_keys: vec![[7; 32]; Row::MAX_OLDER_KEYS].into(),
+        older_keys: vec![[7; 32]; WorkloadRow::MAX_OLDER_KEYS].into(),
         weight: u16::MAX,
-        overlay: vec!["[ffff::ffff]:65535".parse().unwrap(); Row::MAX_OVERLAY],
+        overlay: vec!["[ffff::ffff]:65535".parse().unwrap(); WorkloadRow::MAX_OVERLAY],
         ..row(u64::MAX)
     };
     for row in [empty, row(1), full] {

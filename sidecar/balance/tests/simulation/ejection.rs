@@ -1,7 +1,7 @@
 //! Endpoints that fail: who is left alone, and for how long.
 
 use crate::world::{Mood, REMOTE, SEEDS, Server, World, ZONE, ms};
-use causeway_balance::Settings;
+use causeway_balance::BalancerSettings;
 use std::time::Duration;
 
 fn ten() -> Vec<Server> {
@@ -20,7 +20,7 @@ fn run(world: &mut World, time: Duration) {
 fn a_failing_endpoint_is_out_within_a_second_and_comes_back() {
     for mood in [Mood::Refuses, Mood::Breaks, Mood::Hangs] {
         for seed in 0..SEEDS {
-            let mut world = World::new(seed, Settings::default(), ten());
+            let mut world = World::new(seed, BalancerSettings::default(), ten());
             run(&mut world, ms(1000));
             world.servers.get_mut(&7).unwrap().mood = mood;
             let failed = world.elapsed();
@@ -45,7 +45,7 @@ fn a_failing_endpoint_is_out_within_a_second_and_comes_back() {
 #[test]
 fn who_fails_costs_nobody_its_connection() {
     for seed in 0..SEEDS {
-        let mut world = World::new(seed, Settings::default(), ten());
+        let mut world = World::new(seed, BalancerSettings::default(), ten());
         world.servers.values_mut().take(3).for_each(|server| server.mood = Mood::Refuses);
         let mut lost = 0;
         while world.elapsed() < ms(10_000) {
@@ -59,7 +59,7 @@ fn who_fails_costs_nobody_its_connection() {
 #[test]
 fn not_more_than_half_are_ejected() {
     for seed in 0..SEEDS {
-        let mut world = World::new(seed, Settings::default(), ten());
+        let mut world = World::new(seed, BalancerSettings::default(), ten());
         world.servers.values_mut().take(8).for_each(|server| server.mood = Mood::Refuses);
         while world.elapsed() < ms(20_000) {
             world.connect();
@@ -77,7 +77,8 @@ fn not_more_than_half_are_ejected() {
 fn the_last_is_never_ejected() {
     for count in 1..=3 {
         for seed in 0..SEEDS {
-            let mut world = World::new(seed, Settings::default(), vec![Server::new(ZONE, ms(5)); count]);
+            let mut world =
+                World::new(seed, BalancerSettings::default(), vec![Server::new(ZONE, ms(5)); count]);
             for server in world.servers.values_mut() {
                 server.mood = Mood::Breaks;
             }
@@ -96,7 +97,7 @@ fn the_last_is_never_ejected() {
 fn one_alone_is_ejected_if_another_tier_can_stand_in() {
     for seed in 0..SEEDS {
         let servers = [Server::new(ZONE, ms(1)), Server::new(REMOTE, ms(40))];
-        let mut world = World::new(seed, Settings::default(), servers);
+        let mut world = World::new(seed, BalancerSettings::default(), servers);
         world.servers.get_mut(&0).unwrap().mood = Mood::Refuses;
         let until = ms(10_000);
         while world.elapsed() < until {

@@ -1,16 +1,16 @@
 //! Tiers: who gets what a nearer one cannot take, and how it comes back.
 
 use crate::world::{FARTHER, REMOTE, Random, SEEDS, Server, World, ZONE, ms};
-use causeway_balance::{Settings, Spread, Tier, TierLoad};
+use causeway_balance::{BalancerSettings, LocalityTier, Spillover, TierLoad};
 use std::time::{Duration, Instant};
 
-fn world(seed: u64, settings: Settings, tiers: &[(Tier, usize)]) -> World {
+fn world(seed: u64, settings: BalancerSettings, tiers: &[(LocalityTier, usize)]) -> World {
     let servers = tiers.iter().flat_map(|(tier, count)| vec![Server::new(*tier, ms(5)); *count]);
     World::new(seed, settings, servers)
 }
 
 /// The part of connections after `from` that went to `tier`.
-fn part(world: &World, tier: Tier, from: Duration) -> f64 {
+fn part(world: &World, tier: LocalityTier, from: Duration) -> f64 {
     let all = world.log.iter().filter(|served| served.at > from);
     let (count, there) =
         all.fold((0, 0), |(all, there), served| (all + 1, there + usize::from(served.tier == tier)));
@@ -27,7 +27,7 @@ fn run(world: &mut World, time: Duration) {
 #[test]
 fn the_nearest_has_all_while_it_is_well_enough() {
     for seed in 0..SEEDS {
-        let mut world = world(seed, Settings::default(), &[(ZONE, 10), (REMOTE, 10)]);
+        let mut world = world(seed, BalancerSettings::default(), &[(ZONE, 10), (REMOTE, 10)]);
         run(&mut world, ms(2000));
         world.servers.values_mut().take(3).for_each(|server| server.healthy = false);
         run(&mut world, ms(3000));
@@ -39,7 +39,8 @@ fn the_nearest_has_all_while_it_is_well_enough() {
 fn the_part_that_is_missing_spills_over() {
     for (gone, expected) in [(4, 6.0 / 7.0), (6, 4.0 / 7.0), (9, 1.0 / 7.0), (10, 0.0)] {
         for seed in 0..SEEDS {
-            let mut world = world(seed, Settings::default(), &[(ZONE, 10), (REMOTE, 10), (FARTHER, 10)]);
+            let mut world =
+                world(seed, BalancerSettings::default(), &[(ZONE, 10), (REMOTE, 10), (FARTHER, 10)]);
             run(&mut world, ms(1000));
             world.servers.values_mut().take(gone).for_each(|server| server.healthy = false);
             let from = world.elapsed() + ms(1);
@@ -57,7 +58,8 @@ fn a_region_that_is_cut_off_is_left_at_once_and_comes_back_without_a_herd() {
     for seed in 0..SEEDS / 10 {
         let mut returned = Vec::new();
         for client in 0..CLIENTS {
-            let mut world = world(seed * CLIENTS + client, Settings::default(), &[(REMOTE, 5), (FARTHER, 5)]);
+            let mut world =
+                world(seed * CLIENTS + client, BalancerSettings::default(), &[(REMOTE, 5), (FARTHER, 5)]);
             run(&mut world, ms(1000));
             world.servers.values_mut().take(5).for_each(|server| server.reachable = false);
             let cut = world.elapsed();
@@ -88,7 +90,7 @@ fn a_region_that_is_cut_off_is_left_at_once_and_comes_back_without_a_herd() {
 #[test]
 fn a_false_alarm_moves_nothing_for_long() {
     for seed in 0..SEEDS {
-        let mut world = world(seed, Settings::default(), &[(REMOTE, 5), (FARTHER, 5)]);
+        let mut world = world(seed, BalancerSettings::default(), &[(REMOTE, 5), (FARTHER, 5)]);
         run(&mut world, ms(1000));
         world.servers.values_mut().take(5).for_each(|server| server.reachable = false);
         run(&mut world, ms(400));
@@ -101,7 +103,7 @@ fn a_false_alarm_moves_nothing_for_long() {
 
 #[test]
 fn when_all_clusters_are_silent_the_nearest_is_tried() {
-    let mut world = world(1, Settings::default(), &[(REMOTE, 5), (FARTHER, 5)]);
+    let mut world = world(1, BalancerSettings::default(), &[(REMOTE, 5), (FARTHER, 5)]);
     world.servers.values_mut().for_each(|server| server.reachable = false);
     run(&mut world, ms(500));
     assert!(world.log.iter().all(|served| served.tier == REMOTE));
@@ -109,7 +111,7 @@ fn when_all_clusters_are_silent_the_nearest_is_tried() {
 
 #[test]
 fn when_nobody_is_healthy_the_nearest_is_tried_all_the_same() {
-    let mut world = world(1, Settings::default(), &[(ZONE, 5), (REMOTE, 5)]);
+    let mut world = world(1, BalancerSettings::default(), &[(ZONE, 5), (REMOTE, 5)]);
     world.servers.values_mut().for_each(|server| server.healthy = false);
     run(&mut world, ms(500));
     assert!(world.log.iter().all(|served| served.tier == ZONE));
@@ -130,7 +132,7 @@ fn when_nobody_is_healthy_the_nearest_is_tried_all_the_same() {
 
 #[test]
 fn a_saturated_tier_shares_with_the_next() {
-    let settings = Settings { spill_in_flight: Some(10), ..Settings::default() };
+    let settings = BalancerSettings { spill_in_flight: Some(10), ..BalancerSettings::default() };
     for seed in 0..SEEDS / 4 {
         let mut world = world(seed, settings, &[(ZONE, 5), (REMOTE, 5)]);
         // twice what the zone may have: 200 a second that stay half a second are 100, and it may have 50
@@ -153,11 +155,11 @@ fn a_saturated_tier_shares_with_the_next() {
 
 #[test]
 fn paths_that_are_measured_anew_move_nothing() {
-    let mut world = world(3, Settings::default(), &[(REMOTE, 5), (FARTHER, 5)]);
+    let mut world = world(3, BalancerSettings::default(), &[(REMOTE, 5), (FARTHER, 5)]);
     run(&mut world, ms(1000));
     for path in [8, 9, 10, 9, 8] {
         for server in world.servers.values_mut().take(5) {
-            server.tier = Tier { path, ..REMOTE };
+            server.tier = LocalityTier { path, ..REMOTE };
         }
         run(&mut world, ms(300));
     }
@@ -169,7 +171,7 @@ fn one_client_returns_by_small_steps() {
     let load = |tier, available| TierLoad { tier, total: 10.0, available, in_flight: 0.0 };
     for seed in 0..SEEDS {
         let mut random = Random::new(seed);
-        let mut spread = Spread::new(&Settings::default(), 0.8 + 0.4 * random.unit());
+        let mut spread = Spillover::new(&BalancerSettings::default(), 0.8 + 0.4 * random.unit());
         let mut now = Instant::now();
         spread.step(&[load(REMOTE, 10.0), load(FARTHER, 10.0)], now);
         for _ in 0..30 {

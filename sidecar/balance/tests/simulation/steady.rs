@@ -1,7 +1,7 @@
 //! What each endpoint gets while nothing fails.
 
 use crate::world::{Random, SEEDS, Server, World, ZONE, ms};
-use causeway_balance::Settings;
+use causeway_balance::BalancerSettings;
 use std::time::Duration;
 
 fn ten(latency: Duration) -> Vec<Server> {
@@ -17,7 +17,7 @@ fn ratio(world: &World) -> f64 {
 #[test]
 fn ten_equal_endpoints_get_equal_parts_of_a_sequence() {
     for seed in 0..SEEDS {
-        let mut world = World::new(seed, Settings::default(), ten(ms(1)));
+        let mut world = World::new(seed, BalancerSettings::default(), ten(ms(1)));
         for _ in 0..10_000 {
             assert!(world.connect());
         }
@@ -28,7 +28,7 @@ fn ten_equal_endpoints_get_equal_parts_of_a_sequence() {
 #[test]
 fn equal_endpoints_far_away_get_equal_parts_too() {
     for seed in 0..SEEDS {
-        let mut world = World::new(seed, Settings::default(), ten(ms(80)));
+        let mut world = World::new(seed, BalancerSettings::default(), ten(ms(80)));
         for _ in 0..2000 {
             assert!(world.connect());
         }
@@ -39,7 +39,7 @@ fn equal_endpoints_far_away_get_equal_parts_too() {
 #[test]
 fn connections_that_stay_are_spread_as_well() {
     for seed in 0..SEEDS {
-        let mut world = World::new(seed, Settings::default(), ten(ms(5)));
+        let mut world = World::new(seed, BalancerSettings::default(), ten(ms(5)));
         for _ in 0..3000 {
             let held = ms(1 + world.random.below(2000));
             assert!(world.hold(held));
@@ -56,7 +56,7 @@ fn connections_that_stay_are_spread_as_well() {
 fn an_endpoint_that_is_ten_times_slower_gets_less_than_a_twentieth_within_five_seconds() {
     for (fast, slow) in [(1, 10), (5, 50), (50, 500)] {
         for seed in 0..SEEDS {
-            let mut world = World::new(seed, Settings::default(), ten(ms(fast)));
+            let mut world = World::new(seed, BalancerSettings::default(), ten(ms(fast)));
             while world.elapsed() < ms(1000) {
                 world.connect();
             }
@@ -86,7 +86,7 @@ fn an_endpoint_that_is_ten_times_slower_gets_less_than_a_twentieth_within_five_s
 #[test]
 fn a_slow_one_gets_little_of_a_load_of_many_at_once() {
     for seed in 0..SEEDS {
-        let mut world = World::new(seed, Settings::default(), ten(ms(5)));
+        let mut world = World::new(seed, BalancerSettings::default(), ten(ms(5)));
         world.servers.get_mut(&3).unwrap().latency = ms(50);
         while world.elapsed() < ms(10_000) {
             // 400 a second, each as long as its endpoint takes
@@ -106,7 +106,7 @@ fn a_weight_is_a_share() {
         for seed in 0..SEEDS {
             let mut servers = ten(ms(5));
             servers.iter_mut().take(5).for_each(|server| server.weight = 200);
-            let mut world = World::new(seed, Settings::default(), servers);
+            let mut world = World::new(seed, BalancerSettings::default(), servers);
             for _ in 0..6000 {
                 match held {
                     None => world.connect(),
@@ -131,7 +131,7 @@ fn two_endpoints_of_any_weights_share_by_them() {
         let mut random = Random::new(seed);
         let weights = [0, 1].map(|_| 1 + u16::try_from(random.below(10)).unwrap());
         let servers = weights.map(|weight| Server { weight, ..Server::new(ZONE, ms(2)) });
-        let mut world = World::new(seed, Settings::default(), servers);
+        let mut world = World::new(seed, BalancerSettings::default(), servers);
         for _ in 0..4000 {
             world.connect();
         }
@@ -145,7 +145,7 @@ fn two_endpoints_of_any_weights_share_by_them() {
 #[test]
 fn a_new_endpoint_gets_no_burst() {
     for seed in 0..SEEDS {
-        let mut world = World::new(seed, Settings::default(), ten(ms(1)));
+        let mut world = World::new(seed, BalancerSettings::default(), ten(ms(1)));
         for _ in 0..5000 {
             world.connect();
         }
@@ -171,7 +171,7 @@ fn a_new_endpoint_gets_no_burst() {
 
 #[test]
 fn what_is_no_candidate_any_more_is_forgotten() {
-    let mut world = World::new(1, Settings::default(), ten(ms(1)));
+    let mut world = World::new(1, BalancerSettings::default(), ten(ms(1)));
     for round in 0..200 {
         world.servers.clear();
         world.servers.extend((0..10).map(|n| (round * 10 + n, Server::new(ZONE, ms(1)))));

@@ -1,6 +1,8 @@
 //! Endpoints, a client and the time.
 
-use causeway_balance::{Balancer, Candidate, Choice, Fault, Settings, Tier};
+use causeway_balance::{
+    Balancer, BalancerChoice, BalancerSettings, EndpointCandidate, EndpointFault, LocalityTier,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -59,7 +61,7 @@ pub(crate) enum Mood {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Server {
-    pub(crate) tier: Tier,
+    pub(crate) tier: LocalityTier,
     pub(crate) weight: u16,
     /// How long it takes on average.
     pub(crate) latency: Duration,
@@ -68,12 +70,14 @@ pub(crate) struct Server {
     pub(crate) reachable: bool,
 }
 
-pub(crate) const ZONE: Tier = Tier { stale: false, last_resort: false, distance: 0, path: 0 };
-pub(crate) const REMOTE: Tier = Tier { stale: false, last_resort: false, distance: 2, path: 9 };
-pub(crate) const FARTHER: Tier = Tier { stale: false, last_resort: false, distance: 2, path: 12 };
+pub(crate) const ZONE: LocalityTier = LocalityTier { stale: false, last_resort: false, distance: 0, path: 0 };
+pub(crate) const REMOTE: LocalityTier =
+    LocalityTier { stale: false, last_resort: false, distance: 2, path: 9 };
+pub(crate) const FARTHER: LocalityTier =
+    LocalityTier { stale: false, last_resort: false, distance: 2, path: 12 };
 
 impl Server {
-    pub(crate) fn new(tier: Tier, latency: Duration) -> Self {
+    pub(crate) fn new(tier: LocalityTier, latency: Duration) -> Self {
         Self { tier, weight: 100, latency, mood: Mood::Well, healthy: true, reachable: true }
     }
 }
@@ -82,7 +86,7 @@ impl Server {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Served {
     pub(crate) by: u32,
-    pub(crate) tier: Tier,
+    pub(crate) tier: LocalityTier,
     pub(crate) at: Duration,
 }
 
@@ -94,11 +98,15 @@ pub(crate) struct World {
     pub(crate) log: Vec<Served>,
     start: Instant,
     now: Instant,
-    open: Vec<(Instant, Choice<u32>)>,
+    open: Vec<(Instant, BalancerChoice<u32>)>,
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, settings: Settings, servers: impl IntoIterator<Item = Server>) -> Self {
+    pub(crate) fn new(
+        seed: u64,
+        settings: BalancerSettings,
+        servers: impl IntoIterator<Item = Server>,
+    ) -> Self {
         let mut random = Random::new(seed);
         let pace = 0.8 + 0.4 * random.unit();
         let start = Instant::now();
@@ -132,8 +140,8 @@ impl World {
         }
     }
 
-    fn candidates(&self, tried: &BTreeSet<u32>) -> Vec<Candidate<u32>> {
-        let candidate = |(key, server): (&u32, &Server)| Candidate {
+    fn candidates(&self, tried: &BTreeSet<u32>) -> Vec<EndpointCandidate<u32>> {
+        let candidate = |(key, server): (&u32, &Server)| EndpointCandidate {
             key: *key,
             tier: server.tier,
             weight: server.weight,
@@ -145,7 +153,7 @@ impl World {
         self.servers.iter().map(candidate).collect()
     }
 
-    pub(crate) fn choose(&mut self, tried: &BTreeSet<u32>) -> Option<Choice<u32>> {
+    pub(crate) fn choose(&mut self, tried: &BTreeSet<u32>) -> Option<BalancerChoice<u32>> {
         let random = self.random.three();
         self.balancer.choose(&self.candidates(tried), self.now, random)
     }
@@ -181,14 +189,14 @@ impl World {
         mean.mul_f64(0.5 + 0.5 * tail) + stall
     }
 
-    fn attempt(&mut self, choice: Choice<u32>, held: Option<Duration>) -> bool {
+    fn attempt(&mut self, choice: BalancerChoice<u32>, held: Option<Duration>) -> bool {
         let (server, began) = (self.servers[&choice.key], self.now);
         let took = self.latency(server.latency);
         let (passes, fault) = match server.mood {
             Mood::Well => (took, None),
-            Mood::Refuses => (took, Some(Fault::Refused)),
-            Mood::Breaks => (took, Some(Fault::Broken)),
-            Mood::Hangs => (ms(1000), Some(Fault::Silent)),
+            Mood::Refuses => (took, Some(EndpointFault::Refused)),
+            Mood::Breaks => (took, Some(EndpointFault::Broken)),
+            Mood::Hangs => (ms(1000), Some(EndpointFault::Unresponsive)),
         };
         let end = began + passes;
         if held.is_none() {

@@ -1,19 +1,19 @@
 //! The flags of `causeway sidecar init`, and how they become a configuration: every mistake is told at once.
 
 use super::{
-    Accounts, CaptureConfig, CaptureMode, DNS_PORT, Inbound, Means, Networks, OUTBOUND_PORT, Ports, Redirect,
-    ResolvConf,
+    CaptureConfig, CaptureMethod, CaptureMode, DNS_PORT, HostInfo, InboundMode, IpNetworks, OUTBOUND_PORT,
+    PortRanges, RedirectConfig, ResolvConfOverride,
 };
-use causeway_runtime::{ConfigErrors, Mistake};
+use causeway_runtime::{ConfigError, ConfigErrors};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 /// The group that a sidecar is taken to run as if neither user nor group is named: that of the systemd unit.
-const USUAL_GROUP: &str = "causeway-sidecar";
+const DEFAULT_GROUP: &str = "causeway-sidecar";
 /// The users, in one distribution or another, of resolvers that ask others for their answers: their questions must not come back to
 /// the sidecar.
-const RESOLVERS: [&str; 8] =
+const RESOLVER_USERS: [&str; 8] =
     ["systemd-resolve", "dnsmasq", "unbound", "bind", "named", "pdns-recursor", "pdns", "knot-resolver"];
 
 /// What flags say, as written. A flag is named as its field, with hyphens.
@@ -38,7 +38,7 @@ pub struct CaptureOptions {
     /// The networks that TCP is not captured to.
     pub exclude_cidr: Vec<String>,
     /// What becomes of plain traffic to served ports.
-    pub inbound: Option<Inbound>,
+    pub inbound: Option<InboundMode>,
     /// Hosts whose plain traffic to served ports passes though others' is refused.
     pub inbound_from: Vec<String>,
     /// The ports that the workload serves.
@@ -60,17 +60,17 @@ impl CaptureOptions {
     ///
     /// # Errors
     /// Every mistake at once.
-    pub fn build(self, mode: CaptureMode, host: &dyn Accounts) -> Result<CaptureConfig, ConfigErrors> {
-        let mut reader = Reader { host, mistakes: Vec::new() };
-        let config = reader.config(&self, mode);
-        if reader.mistakes.is_empty() {
+    pub fn build(self, mode: CaptureMode, host: &dyn HostInfo) -> Result<CaptureConfig, ConfigErrors> {
+        let mut parser = CaptureFlagParser { host, mistakes: Vec::new() };
+        let config = parser.config(&self, mode);
+        if parser.mistakes.is_empty() {
             return Ok(config);
         }
-        Err(ConfigErrors { path: PathBuf::new(), mistakes: reader.mistakes })
+        Err(ConfigErrors { path: PathBuf::new(), errors: parser.mistakes })
     }
 
     /// The flags that were given and mean something with `redirect` only.
-    fn of_redirect(&self) -> impl Iterator<Item = &'static str> {
+    fn redirect_flags(&self) -> impl Iterator<Item = &'static str> {
         let given = [
             ("--uid", !self.uid.is_empty()),
             ("--gid", !self.gid.is_empty()),
@@ -89,19 +89,19 @@ impl CaptureOptions {
     }
 
     /// The same for `vip`.
-    fn of_vip(&self) -> impl Iterator<Item = &'static str> {
+    fn vip_flags(&self) -> impl Iterator<Item = &'static str> {
         let given = [("--resolv-conf", self.resolv_conf.is_some()), ("--dns", self.dns.is_some())];
         given.into_iter().filter_map(|(flag, given)| given.then_some(flag))
     }
 }
 
 /// Reads flags and collects what is wrong with them.
-struct Reader<'a> {
-    host: &'a dyn Accounts,
-    mistakes: Vec<Mistake>,
+struct CaptureFlagParser<'a> {
+    host: &'a dyn HostInfo,
+    mistakes: Vec<ConfigError>,
 }
 
-impl Reader<'_> {
+impl CaptureFlagParser<'_> {
     fn config(&mut self, options: &CaptureOptions, mode: CaptureMode) -> CaptureConfig {
         let (ipv4, ipv6) =
             (options.ipv4.unwrap_or(true), options.ipv6.unwrap_or_else(|| self.host.has_ipv6()));
@@ -109,32 +109,33 @@ impl Reader<'_> {
             self.reject("--ipv4", None, "neither IPv4 nor IPv6 is left to capture");
         }
         if mode != CaptureMode::Redirect {
-            for flag in options.of_redirect() {
+            for flag in options.redirect_flags() {
                 self.reject(flag, None, "only --capture redirect has rules to which this belongs");
             }
         }
         if mode != CaptureMode::Vip {
-            for flag in options.of_vip() {
+            for flag in options.vip_flags() {
                 let problem =
                     "only --capture vip changes resolv.conf; redirect captures the questions themselves";
                 self.reject(flag, None, problem);
             }
         }
-        let means = match mode {
-            CaptureMode::Redirect => Means::Redirect(Box::new(self.redirect(options))),
-            CaptureMode::Vip => Means::Vip(self.resolv_conf(options)),
-            CaptureMode::Listen => Means::Listen,
+        let method = match mode {
+            CaptureMode::Redirect => CaptureMethod::Redirect(Box::new(self.redirect(options))),
+            CaptureMode::Vip => CaptureMethod::Vip(self.resolv_conf(options)),
+            CaptureMode::Listen => CaptureMethod::Listen,
         };
-        CaptureConfig { ipv4, ipv6, unprivileged_ports: options.unprivileged_ports, means }
+        CaptureConfig { ipv4, ipv6, unprivileged_ports: options.unprivileged_ports, method }
     }
 
-    fn redirect(&mut self, options: &CaptureOptions) -> Redirect {
+    fn redirect(&mut self, options: &CaptureOptions) -> RedirectConfig {
         let (served_tcp, served_udp) = self.served(&options.served_port);
-        let (uids, gids) = self.sidecar(options);
-        let redirect = Redirect {
+        let (uids, gids) = self.sidecar_ids(options);
+        let redirect = RedirectConfig {
             uids,
             gids,
-            exclude_uids: self.numbers("--exclude-uid", &options.exclude_uid, |host, name| host.uid(name)),
+            exclude_uids: self
+                .resolve_ids("--exclude-uid", &options.exclude_uid, |host, name| host.uid(name)),
             resolver_uids: self.resolvers(),
             outbound_port: self.port("--outbound-port", options.outbound_port.as_deref(), OUTBOUND_PORT),
             dns_port: self.port("--dns-port", options.dns_port.as_deref(), DNS_PORT),
@@ -151,14 +152,14 @@ impl Reader<'_> {
             let value = redirect.dns_port.to_string();
             self.reject("--dns-port", Some(&value), "the outbound port is the same; they need one each");
         }
-        if redirect.inbound == Inbound::Refuse && options.served_port.is_empty() {
+        if redirect.inbound == InboundMode::Refuse && options.served_port.is_empty() {
             self.reject(
                 "--served-port",
                 None,
                 "--inbound refuse needs the ports that are served in the mesh",
             );
         }
-        if redirect.inbound == Inbound::Pass && !options.inbound_from.is_empty() {
+        if redirect.inbound == InboundMode::Pass && !options.inbound_from.is_empty() {
             self.reject(
                 "--inbound-from",
                 None,
@@ -169,7 +170,7 @@ impl Reader<'_> {
     }
 
     /// Networks, among which `gateway` stands for the default gateway of each family.
-    fn inbound_from(&mut self, texts: &[String]) -> Networks {
+    fn inbound_from(&mut self, texts: &[String]) -> IpNetworks {
         const GATEWAY: &str = "gateway";
         let gateways: Vec<String> = self.host.gateways().iter().map(ToString::to_string).collect();
         let is_named = texts.iter().any(|text| text == GATEWAY);
@@ -186,31 +187,31 @@ impl Reader<'_> {
     }
 
     /// The users and the groups that the sidecar runs as.
-    fn sidecar(&mut self, options: &CaptureOptions) -> (Vec<u32>, Vec<u32>) {
+    fn sidecar_ids(&mut self, options: &CaptureOptions) -> (Vec<u32>, Vec<u32>) {
         if !options.uid.is_empty() || !options.gid.is_empty() {
-            let uids = self.numbers("--uid", &options.uid, |host, name| host.uid(name));
-            return (uids, self.numbers("--gid", &options.gid, |host, name| host.gid(name)));
+            let uids = self.resolve_ids("--uid", &options.uid, |host, name| host.uid(name));
+            return (uids, self.resolve_ids("--gid", &options.gid, |host, name| host.gid(name)));
         }
-        let usual = self.host.gid(USUAL_GROUP);
-        if usual.is_none() {
+        let fallback = self.host.gid(DEFAULT_GROUP);
+        if fallback.is_none() {
             let problem = format!(
-                "there is no group {USUAL_GROUP:?}: name the group that the sidecar runs as (or its user, with --uid), \
+                "there is no group {DEFAULT_GROUP:?}: name the group that the sidecar runs as (or its user, with --uid), \
                  or what it sends would be led back to it"
             );
             self.reject("--gid", None, &problem);
         }
-        (Vec::new(), usual.into_iter().collect())
+        (Vec::new(), fallback.into_iter().collect())
     }
 
     /// The users of resolvers that this host has.
     fn resolvers(&self) -> Vec<u32> {
-        let mut uids: Vec<_> = RESOLVERS.iter().filter_map(|name| self.host.uid(name)).collect();
+        let mut uids: Vec<_> = RESOLVER_USERS.iter().filter_map(|name| self.host.uid(name)).collect();
         uids.sort_unstable();
         uids.dedup();
         uids
     }
 
-    fn resolv_conf(&mut self, options: &CaptureOptions) -> Option<ResolvConf> {
+    fn resolv_conf(&mut self, options: &CaptureOptions) -> Option<ResolvConfOverride> {
         let dns = options.dns.as_deref().and_then(|text| match text.parse::<IpAddr>() {
             Ok(ip) if !ip.is_unspecified() && !ip.is_multicast() => Some(ip),
             _ => {
@@ -231,21 +232,21 @@ impl Reader<'_> {
             let problem = "write an absolute path, such as /etc/resolv.conf";
             self.reject("--resolv-conf", Some(&path.to_string_lossy()), problem);
         }
-        Some(ResolvConf { path, dns: dns? })
+        Some(ResolvConfOverride { path, dns: dns? })
     }
 
-    fn numbers(
+    fn resolve_ids(
         &mut self,
         flag: &str,
         names: &[String],
-        look_up: impl Fn(&dyn Accounts, &str) -> Option<u32>,
+        look_up: impl Fn(&dyn HostInfo, &str) -> Option<u32>,
     ) -> Vec<u32> {
-        let mut numbers = Vec::with_capacity(names.len());
+        let mut resolve_ids = Vec::with_capacity(names.len());
         for name in names {
             // u32::MAX is no id: system calls take it for "unchanged"
             let number = name.parse().ok().filter(|&number| number != u32::MAX);
             match number.or_else(|| look_up(self.host, name)) {
-                Some(number) => numbers.push(number),
+                Some(number) => resolve_ids.push(number),
                 None => self.reject(
                     flag,
                     Some(name),
@@ -253,24 +254,24 @@ impl Reader<'_> {
                 ),
             }
         }
-        numbers.sort_unstable();
-        numbers.dedup();
-        numbers
+        resolve_ids.sort_unstable();
+        resolve_ids.dedup();
+        resolve_ids
     }
 
-    fn port(&mut self, flag: &str, text: Option<&str>, usual: u16) -> u16 {
-        let Some(text) = text else { return usual };
+    fn port(&mut self, flag: &str, text: Option<&str>, fallback: u16) -> u16 {
+        let Some(text) = text else { return fallback };
         let port = text.parse().ok().filter(|&port| port != 0);
         if port.is_none() {
             self.reject(flag, Some(text), "write a port from 1 to 65535");
         }
-        port.unwrap_or(usual)
+        port.unwrap_or(fallback)
     }
 
-    fn ports(&mut self, flag: &str, texts: &[String]) -> Ports {
+    fn ports(&mut self, flag: &str, texts: &[String]) -> PortRanges {
         let mut ranges = Vec::with_capacity(texts.len());
         for text in texts {
-            match Ports::range(text) {
+            match PortRanges::parse_range(text) {
                 Ok(range) => ranges.push(range),
                 Err(problem) => self.reject(flag, Some(text), &problem),
             }
@@ -279,11 +280,11 @@ impl Reader<'_> {
     }
 
     /// The served ports by protocol: `8080` and `8080/tcp`, `5353/udp`.
-    fn served(&mut self, texts: &[String]) -> (Ports, Ports) {
+    fn served(&mut self, texts: &[String]) -> (PortRanges, PortRanges) {
         let (mut tcp, mut udp) = (Vec::new(), Vec::new());
         for text in texts {
             let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-            match (Ports::range(ports), protocol) {
+            match (PortRanges::parse_range(ports), protocol) {
                 (Ok(range), "udp") => udp.push(range),
                 // what else is spoken on a port is spoken over TCP
                 (Ok(range), "tcp" | "http" | "grpc") => tcp.push(range),
@@ -294,7 +295,7 @@ impl Reader<'_> {
         (tcp.into_iter().collect(), udp.into_iter().collect())
     }
 
-    fn networks(&mut self, flag: &str, texts: &[String]) -> Networks {
+    fn networks(&mut self, flag: &str, texts: &[String]) -> IpNetworks {
         let (mut v4, mut v6) = (Vec::new(), Vec::new());
         for text in texts {
             let network = text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
@@ -311,12 +312,17 @@ impl Reader<'_> {
             }
         }
         // sets of nftables may not overlap
-        Networks { v4: Ipv4Net::aggregate(&v4), v6: Ipv6Net::aggregate(&v6) }
+        IpNetworks { v4: Ipv4Net::aggregate(&v4), v6: Ipv6Net::aggregate(&v6) }
     }
 
     fn reject(&mut self, flag: &str, value: Option<&str>, problem: &str) {
         let value = value.map(|value| value.chars().take(60).collect());
-        self.mistakes.push(Mistake { key: flag.to_owned(), value, problem: problem.to_owned(), line: None });
+        self.mistakes.push(ConfigError {
+            key: flag.to_owned(),
+            value,
+            problem: problem.to_owned(),
+            line: None,
+        });
     }
 }
 
@@ -330,7 +336,7 @@ mod tests {
         ipv6: bool,
     }
 
-    impl Accounts for Host {
+    impl HostInfo for Host {
         fn uid(&self, name: &str) -> Option<u32> {
             self.users.iter().find(|(user, _)| *user == name).map(|(_, number)| *number)
         }
@@ -365,9 +371,9 @@ mod tests {
         words.iter().map(ToString::to_string).collect()
     }
 
-    fn redirect(options: CaptureOptions, host: &Host) -> Redirect {
-        match options.build(CaptureMode::Redirect, host).unwrap().means {
-            Means::Redirect(redirect) => *redirect,
+    fn redirect(options: CaptureOptions, host: &Host) -> RedirectConfig {
+        match options.build(CaptureMode::Redirect, host).unwrap().method {
+            CaptureMethod::Redirect(redirect) => *redirect,
             other => panic!("{other:?}"),
         }
     }
@@ -381,7 +387,7 @@ mod tests {
         assert_eq!(redirect.resolver_uids, [105, 193]);
         assert_eq!((redirect.outbound_port, redirect.dns_port), (15001, 15053));
         assert!(redirect.include_ports.is_empty() && redirect.include.is_empty());
-        assert_eq!(redirect.inbound, Inbound::Pass);
+        assert_eq!(redirect.inbound, InboundMode::Pass);
         // a host without IPv6 is not asked to route it
         let options = CaptureOptions { uid: strings(&["7"]), ..CaptureOptions::default() };
         assert!(!options.build(CaptureMode::Redirect, &BARE).unwrap().ipv6);
@@ -395,7 +401,7 @@ mod tests {
             include_cidr: strings(&["10.0.0.0/9", "10.128.0.0/9", "10.1.2.3", "fd00::1"]),
             exclude_port: strings(&["22", "8000-8010"]),
             served_port: strings(&["8080", "9090/http", "53/udp"]),
-            inbound: Some(Inbound::Refuse),
+            inbound: Some(InboundMode::Refuse),
             ..CaptureOptions::default()
         };
         let redirect = redirect(options, &HOST);
@@ -418,7 +424,7 @@ mod tests {
             dns_port: Some("70000".into()),
             include_port: strings(&["80-70"]),
             include_cidr: strings(&["10.0.0.0/33"]),
-            inbound: Some(Inbound::Refuse),
+            inbound: Some(InboundMode::Refuse),
             ipv4: Some(false),
             ipv6: Some(false),
             resolv_conf: Some("/etc/resolv.conf".into()),
@@ -439,7 +445,7 @@ mod tests {
         ] {
             assert!(told.contains(part), "{part} is not in {told}");
         }
-        assert_eq!(errors.mistakes.len(), 9, "{told}");
+        assert_eq!(errors.errors.len(), 9, "{told}");
     }
 
     #[test]
@@ -458,7 +464,7 @@ mod tests {
     fn health_checks_may_come_from_a_gateway_of_ipv6() {
         let options = CaptureOptions {
             uid: strings(&["1337"]),
-            inbound: Some(Inbound::Refuse),
+            inbound: Some(InboundMode::Refuse),
             inbound_from: strings(&["gateway", "10.0.0.1"]),
             served_port: strings(&["8080"]),
             ..CaptureOptions::default()
@@ -474,12 +480,12 @@ mod tests {
     fn flags_of_another_mode_are_refused() {
         let options = CaptureOptions {
             uid: strings(&["web"]),
-            inbound: Some(Inbound::Pass),
+            inbound: Some(InboundMode::Pass),
             ..CaptureOptions::default()
         };
         for mode in [CaptureMode::Vip, CaptureMode::Listen] {
             let errors = options.clone().build(mode, &HOST).unwrap_err();
-            assert_eq!(errors.mistakes.len(), 2, "{errors}");
+            assert_eq!(errors.errors.len(), 2, "{errors}");
         }
     }
 
@@ -492,8 +498,9 @@ mod tests {
         };
         let config =
             options(Some("/etc/resolv.conf"), Some("127.0.0.1")).build(CaptureMode::Vip, &BARE).unwrap();
-        let expected = ResolvConf { path: "/etc/resolv.conf".into(), dns: "127.0.0.1".parse().unwrap() };
-        assert_eq!(config.means, Means::Vip(Some(expected)));
+        let expected =
+            ResolvConfOverride { path: "/etc/resolv.conf".into(), dns: "127.0.0.1".parse().unwrap() };
+        assert_eq!(config.method, CaptureMethod::Vip(Some(expected)));
         for (path, dns) in [
             (Some("/etc/resolv.conf"), None),
             (None, Some("127.0.0.1")),

@@ -1,23 +1,23 @@
 //! What of ours is on this host and not in a plan: of an earlier configuration, or all of it when everything is to go.
 
-use super::record::Record;
+use super::record::InstallRecord;
 use super::{
-    absent, is_routed, may_change_the_network, resolv_conf, route_name, run, table, table_name, tools,
-    unprivileged,
+    is_not_found, is_routed, require_net_admin, resolv_conf, route_name, run, table, table_name, tools,
+    unprivileged_ports,
 };
 use crate::error::CaptureError;
-use crate::plan::{Plan, Route};
+use crate::plan::{CapturePlan, LocalRoute};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 /// The file whose name servers programs use.
-const USUAL: &str = "/etc/resolv.conf";
+const DEFAULT_RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// One thing that is there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Leftover {
     Table,
-    Route(Route),
+    Route(LocalRoute),
     UnprivilegedPorts,
     /// A file that was pointed at the sidecar, and may have been written by somebody else since.
     ResolvConf(PathBuf),
@@ -27,15 +27,15 @@ pub(super) enum Leftover {
 ///
 /// # Errors
 /// A program or a file says neither that something is there nor that it is not.
-pub(super) fn beside(plan: &Plan, record: &Record) -> Result<Vec<Leftover>, CaptureError> {
+pub(super) fn find(plan: &CapturePlan, record: &InstallRecord) -> Result<Vec<Leftover>, CaptureError> {
     let mut left = Vec::new();
     // a host without nft has no rules of ours, and one without ip no routes
     let has_rules = || Ok::<_, CaptureError>(tools::find("nft").is_ok() && table()?.is_some());
-    if plan.nft_script.is_empty() && may_change_the_network().is_ok() && has_rules()? {
+    if plan.nft_script.is_empty() && require_net_admin().is_ok() && has_rules()? {
         left.push(Leftover::Table);
     }
     if tools::find("ip").is_ok() {
-        for route in Route::ALL {
+        for route in LocalRoute::ALL {
             if !plan.routes.contains(&route) && is_routed(&route)? {
                 left.push(Leftover::Route(route));
             }
@@ -45,27 +45,28 @@ pub(super) fn beside(plan: &Plan, record: &Record) -> Result<Vec<Leftover>, Capt
         left.push(Leftover::UnprivilegedPorts);
     }
     let wanted = plan.resolv_conf.as_ref().map(|conf| conf.path.as_path());
-    let changed = resolv_conf::changed(record, Path::new(USUAL))?.into_iter();
-    let changed = changed.filter(|path| !wanted.is_some_and(|wanted| resolv_conf::is_same(wanted, path)));
+    let changed = resolv_conf::changed(record, Path::new(DEFAULT_RESOLV_CONF))?.into_iter();
+    let changed =
+        changed.filter(|path| !wanted.is_some_and(|wanted| resolv_conf::is_same_file(wanted, path)));
     left.extend(changed.map(Leftover::ResolvConf));
     Ok(left)
 }
 
 impl Leftover {
     /// Takes it away, and out of `record`. Tells whether anything has changed by that.
-    pub(super) fn remove(&self, record: &mut Record) -> Result<bool, CaptureError> {
+    pub(super) fn remove(&self, record: &mut InstallRecord) -> Result<bool, CaptureError> {
         match self {
-            Self::Table => tools::nft(&Plan::removal().nft_script).map(|()| true),
+            Self::Table => tools::nft(&CapturePlan::removal().nft_script).map(|()| true),
             Self::Route(route) => {
-                let command = route.removal();
-                let answer = run(&command, None)?;
-                if !answer.ok && absent(&answer.stderr) {
+                let command = route.delete_command();
+                let output = run(&command, None)?;
+                if !output.ok && is_not_found(&output.stderr) {
                     return Ok(false);
                 }
-                answer.or_failed(&command).map(|_| true)
+                output.or_failed(&command).map(|_| true)
             }
             Self::UnprivilegedPorts => {
-                let closed = unprivileged::close(record)?;
+                let closed = unprivileged_ports::close(record)?;
                 record.forget_port_start().map(|()| closed)
             }
             Self::ResolvConf(path) => {
@@ -79,8 +80,8 @@ impl Leftover {
     pub(super) fn is_in_use(&self) -> bool {
         match self {
             Self::Table | Self::Route(_) => true,
-            Self::UnprivilegedPorts => unprivileged::is_open().unwrap_or(false),
-            Self::ResolvConf(path) => resolv_conf::is_pointed(path),
+            Self::UnprivilegedPorts => unprivileged_ports::is_open().unwrap_or(false),
+            Self::ResolvConf(path) => resolv_conf::is_managed(path),
         }
     }
 }
@@ -90,7 +91,7 @@ impl fmt::Display for Leftover {
         match self {
             Self::Table => f.write_str(&table_name()),
             Self::Route(route) => f.write_str(&route_name(route)),
-            Self::UnprivilegedPorts => f.write_str(unprivileged::NAME),
+            Self::UnprivilegedPorts => f.write_str(unprivileged_ports::NAME),
             Self::ResolvConf(path) => write!(f, "{}: nameserver of the sidecar", path.display()),
         }
     }

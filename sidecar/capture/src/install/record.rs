@@ -8,27 +8,27 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 /// Where records are; gone at the next boot, as most that they tell of is. A changed `resolv.conf` stays, and says itself what it is.
-const FOLDER: &str = "/run/causeway-capture";
+const RECORD_DIR: &str = "/run/causeway-capture";
 const PORT_START: &str = "unprivileged-port-start ";
 const RESOLV_CONF: &str = "resolv-conf ";
 
 /// The record of one network namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Record {
+pub(super) struct InstallRecord {
     file: PathBuf,
     port_start: Option<String>,
     resolv_confs: Vec<PathBuf>,
 }
 
-impl Record {
+impl InstallRecord {
     /// That of the calling thread's namespace, empty if there is none.
     ///
     /// # Errors
     /// It cannot be read.
     pub(super) fn load() -> Result<Self, CaptureError> {
         let namespace = Path::new("/proc/thread-self/ns/net");
-        let number = fs::metadata(namespace).map_err(failed("read", namespace))?.ino();
-        Self::open(Path::new(FOLDER).join(number.to_string()))
+        let number = fs::metadata(namespace).map_err(file_error("read", namespace))?.ino();
+        Self::open(Path::new(RECORD_DIR).join(number.to_string()))
     }
 
     /// The record in `file`, empty if there is none.
@@ -36,7 +36,7 @@ impl Record {
         let text = match fs::read_to_string(&file) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
-            Err(error) => return Err(failed("read", &file)(error)),
+            Err(error) => return Err(file_error("read", &file)(error)),
         };
         let value = |line: &str, key| line.strip_prefix(key).map(str::to_owned);
         Ok(Self {
@@ -64,14 +64,14 @@ impl Record {
     ///
     /// # Errors
     /// The other records cannot be read.
-    pub(super) fn is_of_another(&self, path: &Path) -> Result<bool, CaptureError> {
-        let Some(folder) = self.file.parent() else { return Ok(false) };
-        let entries = match fs::read_dir(folder) {
+    pub(super) fn is_in_other_namespace(&self, path: &Path) -> Result<bool, CaptureError> {
+        let Some(directory) = self.file.parent() else { return Ok(false) };
+        let entries = match fs::read_dir(directory) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
-            entries => entries.map_err(failed("read", folder))?,
+            entries => entries.map_err(file_error("read", directory))?,
         };
         for entry in entries {
-            let file = entry.map_err(failed("read", folder))?.path();
+            let file = entry.map_err(file_error("read", directory))?.path();
             if file != self.file && Self::open(file)?.resolv_confs().any(|kept| kept == path) {
                 return Ok(true);
             }
@@ -80,13 +80,13 @@ impl Record {
     }
 
     /// Remembers the first unprivileged port, which is about to be changed.
-    pub(super) fn keep_port_start(&mut self, value: &str) -> Result<(), CaptureError> {
+    pub(super) fn record_port_start(&mut self, value: &str) -> Result<(), CaptureError> {
         self.port_start = Some(value.to_owned());
         self.save()
     }
 
     /// Remembers that `path` is about to be changed.
-    pub(super) fn keep_resolv_conf(&mut self, path: &Path) -> Result<(), CaptureError> {
+    pub(super) fn record_resolv_conf(&mut self, path: &Path) -> Result<(), CaptureError> {
         if !self.resolv_confs.iter().any(|kept| kept == path) {
             self.resolv_confs.push(path.to_owned());
             self.save()?;
@@ -110,7 +110,9 @@ impl Record {
     fn save(&self) -> Result<(), CaptureError> {
         if self.port_start.is_none() && self.resolv_confs.is_empty() {
             return match fs::remove_file(&self.file) {
-                Err(error) if error.kind() != ErrorKind::NotFound => Err(failed("remove", &self.file)(error)),
+                Err(error) if error.kind() != ErrorKind::NotFound => {
+                    Err(file_error("remove", &self.file)(error))
+                }
                 _ => Ok(()),
             };
         }
@@ -122,12 +124,12 @@ impl Record {
             text.push_str(&format!("{RESOLV_CONF}{}\n", path.display()));
         }
         let written = self.file.parent().map_or(Ok(()), fs::create_dir_all);
-        written.and_then(|()| fs::write(&self.file, text)).map_err(failed("write", &self.file))
+        written.and_then(|()| fs::write(&self.file, text)).map_err(file_error("write", &self.file))
     }
 }
 
 /// Turns what the system says of `path` into an error.
-pub(super) fn failed(what: &'static str, path: &Path) -> impl Fn(io::Error) -> CaptureError {
+pub(super) fn file_error(what: &'static str, path: &Path) -> impl Fn(io::Error) -> CaptureError {
     move |source| CaptureError::File { what, path: path.to_owned(), source }
 }
 
@@ -139,17 +141,17 @@ mod tests {
     fn what_is_kept_is_read_back() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("deep").join("4026531840");
-        let mut record = Record::open(file.clone()).unwrap();
+        let mut record = InstallRecord::open(file.clone()).unwrap();
         assert_eq!(record.port_start(), None);
-        record.keep_port_start("1024").unwrap();
-        record.keep_resolv_conf(Path::new("/etc/resolv.conf")).unwrap();
-        record.keep_resolv_conf(Path::new("/etc/resolv.conf")).unwrap();
-        let mut again = Record::open(file.clone()).unwrap();
+        record.record_port_start("1024").unwrap();
+        record.record_resolv_conf(Path::new("/etc/resolv.conf")).unwrap();
+        record.record_resolv_conf(Path::new("/etc/resolv.conf")).unwrap();
+        let mut again = InstallRecord::open(file.clone()).unwrap();
         assert_eq!(again, record);
         assert_eq!(again.port_start(), Some("1024"));
         assert_eq!(again.resolv_confs().collect::<Vec<_>>(), [Path::new("/etc/resolv.conf")]);
         again.forget_port_start().unwrap();
-        assert_eq!(Record::open(file.clone()).unwrap(), again);
+        assert_eq!(InstallRecord::open(file.clone()).unwrap(), again);
         for _ in 0..2 {
             again.forget_resolv_conf(Path::new("/etc/resolv.conf")).unwrap();
             assert!(!file.exists());
@@ -161,10 +163,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = Path::new("/etc/resolv.conf");
         let records = dir.path().join("records");
-        let [mut one, other] = ["1", "2"].map(|name| Record::open(records.join(name)).unwrap());
-        assert!(!other.is_of_another(path).unwrap());
-        one.keep_resolv_conf(path).unwrap();
-        assert!(other.is_of_another(path).unwrap() && !one.is_of_another(path).unwrap());
-        assert!(!other.is_of_another(Path::new("/etc/other.conf")).unwrap());
+        let [mut one, other] = ["1", "2"].map(|name| InstallRecord::open(records.join(name)).unwrap());
+        assert!(!other.is_in_other_namespace(path).unwrap());
+        one.record_resolv_conf(path).unwrap();
+        assert!(other.is_in_other_namespace(path).unwrap() && !one.is_in_other_namespace(path).unwrap());
+        assert!(!other.is_in_other_namespace(Path::new("/etc/other.conf")).unwrap());
     }
 }

@@ -2,8 +2,8 @@
 //! about everything that is not of the mesh, and from where it is restored. The file also says itself whom it named: the containers
 //! of a pod share it, but not what is beside it.
 
-use super::record::{Record, failed};
-use crate::config::ResolvConf;
+use super::record::{InstallRecord, file_error};
+use crate::config::ResolvConfOverride;
 use crate::error::CaptureError;
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
@@ -11,115 +11,115 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 /// The first line of a file of ours.
-const MARK: &str = "# written by `causeway sidecar init`; `causeway sidecar cleanup` restores what was here before, which is kept in ";
+const MARKER: &str = "# written by `causeway sidecar init`; `causeway sidecar cleanup` restores what was here before, which is kept in ";
 /// How lines begin that say whom the original named; the sidecar's DNS server reads them.
-const BEFORE: &str = "# before: ";
+const ORIGINAL_PREFIX: &str = "# before: ";
 /// What of the original goes on to hold; everything else is about its name servers.
-const KEPT: [&str; 4] = ["search", "domain", "options", "sortlist"];
+const PRESERVED_KEYWORDS: [&str; 4] = ["search", "domain", "options", "sortlist"];
 
-pub(super) fn name(conf: &ResolvConf) -> String {
+pub(super) fn name(conf: &ResolvConfOverride) -> String {
     format!("{}: nameserver {}", conf.path.display(), conf.dns)
 }
 
 /// Whether the file names the sidecar.
-pub(super) fn points(conf: &ResolvConf) -> Result<bool, CaptureError> {
-    let text = fs::read_to_string(&conf.path).map_err(failed("read", &conf.path))?;
-    Ok(is_ours(&text) && text.lines().any(|line| line == server(conf)))
+pub(super) fn is_installed(conf: &ResolvConfOverride) -> Result<bool, CaptureError> {
+    let text = fs::read_to_string(&conf.path).map_err(file_error("read", &conf.path))?;
+    Ok(is_ours(&text) && text.lines().any(|line| line == nameserver_line(conf)))
 }
 
 /// Whether `path` names a sidecar, and whatever address.
-pub(super) fn is_pointed(path: &Path) -> bool {
+pub(super) fn is_managed(path: &Path) -> bool {
     fs::read_to_string(path).is_ok_and(|text| is_ours(&text))
 }
 
 /// Whether both paths lead to one file, as they do where `ip netns exec` has mounted the one over the other.
-pub(super) fn is_same(one: &Path, other: &Path) -> bool {
+pub(super) fn is_same_file(one: &Path, other: &Path) -> bool {
     let file = |path: &Path| fs::metadata(path).map(|found| (found.dev(), found.ino()));
     one == other || matches!((file(one), file(other)), (Ok(one), Ok(other)) if one == other)
 }
 
 /// The files that were pointed at the sidecar of this namespace. The `usual` one counts without a record, for it outlives a boot and
 /// records do not, unless another namespace has one of it.
-pub(super) fn changed(record: &Record, usual: &Path) -> Result<Vec<PathBuf>, CaptureError> {
+pub(super) fn changed(record: &InstallRecord, default_path: &Path) -> Result<Vec<PathBuf>, CaptureError> {
     let mut changed: Vec<_> = record.resolv_confs().map(Path::to_owned).collect();
-    let known = changed.iter().any(|path| is_same(path, usual));
-    let touched = || is_pointed(usual) || fs::symlink_metadata(beside(usual)).is_ok();
-    if !known && touched() && !record.is_of_another(usual)? {
-        changed.push(usual.to_owned());
+    let known = changed.iter().any(|path| is_same_file(path, default_path));
+    let touched = || is_managed(default_path) || fs::symlink_metadata(backup_path(default_path)).is_ok();
+    if !known && touched() && !record.is_in_other_namespace(default_path)? {
+        changed.push(default_path.to_owned());
     }
     Ok(changed)
 }
 
 /// Makes the file name the sidecar.
-pub(super) fn point(conf: &ResolvConf, record: &mut Record) -> Result<(), CaptureError> {
+pub(super) fn install(conf: &ResolvConfOverride, record: &mut InstallRecord) -> Result<(), CaptureError> {
     let path = &conf.path;
-    let text = fs::read_to_string(path).map_err(failed("read", path))?;
-    record.keep_resolv_conf(path)?;
+    let text = fs::read_to_string(path).map_err(file_error("read", path))?;
+    record.record_resolv_conf(path)?;
     let wanted = ours(&text, conf);
     if text == wanted {
         return Ok(());
     }
-    let linked = fs::symlink_metadata(path).map_err(failed("read", path))?.is_symlink();
+    let linked = fs::symlink_metadata(path).map_err(file_error("read", path))?.is_symlink();
     if !is_ours(&text) {
-        keep(path, linked).map_err(failed("keep a copy of", path))?;
+        back_up(path, linked).map_err(file_error("keep a copy of", path))?;
     }
     // what a link leads to is another's file
     let write = if linked { replace(path, &wanted) } else { fs::write(path, &wanted) };
-    write.map_err(failed("write", path))
+    write.map_err(file_error("write", path))
 }
 
 /// Puts the original back, unless somebody else has written the file since. Tells whether it did.
 pub(super) fn restore(path: &Path) -> Result<bool, CaptureError> {
-    let kept = beside(path);
+    let backup = backup_path(path);
     let current = fs::read_to_string(path).unwrap_or_default();
     let ours = is_ours(&current);
-    let restored = match fs::symlink_metadata(&kept) {
-        Ok(original) if ours && original.is_symlink() => fs::rename(&kept, path),
+    let restored = match fs::symlink_metadata(&backup) {
+        Ok(original) if ours && original.is_symlink() => fs::rename(&backup, path),
         Ok(_) if ours => {
-            fs::read(&kept).and_then(|text| fs::write(path, text)).and_then(|()| fs::remove_file(&kept))
+            fs::read(&backup).and_then(|text| fs::write(path, text)).and_then(|()| fs::remove_file(&backup))
         }
-        Ok(_) => fs::remove_file(&kept),
-        Err(_) if ours => fs::write(path, before(&current)),
+        Ok(_) => fs::remove_file(&backup),
+        Err(_) if ours => fs::write(path, reconstruct_original(&current)),
         Err(_) => Ok(()),
     };
-    restored.map(|()| ours).map_err(failed("restore", path))
+    restored.map(|()| ours).map_err(file_error("restore", path))
 }
 
-fn beside(path: &Path) -> PathBuf {
+fn backup_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".causeway");
     name.into()
 }
 
 fn is_ours(text: &str) -> bool {
-    text.starts_with(MARK)
+    text.starts_with(MARKER)
 }
 
-fn server(conf: &ResolvConf) -> String {
+fn nameserver_line(conf: &ResolvConfOverride) -> String {
     format!("nameserver {}", conf.dns)
 }
 
-fn ours(text: &str, conf: &ResolvConf) -> String {
-    let mut ours = format!("{MARK}{}\n", beside(&conf.path).display());
+fn ours(text: &str, conf: &ResolvConfOverride) -> String {
+    let mut ours = format!("{MARKER}{}\n", backup_path(&conf.path).display());
     let again = is_ours(text);
     for line in text.lines() {
-        if again && line.starts_with(BEFORE) {
+        if again && line.starts_with(ORIGINAL_PREFIX) {
             ours.push_str(&format!("{line}\n"));
         } else if !again && first_word(line) == "nameserver" {
-            ours.push_str(&format!("{BEFORE}{}\n", line.trim_start()));
+            ours.push_str(&format!("{ORIGINAL_PREFIX}{}\n", line.trim_start()));
         }
     }
-    ours.push_str(&format!("{}\n", server(conf)));
-    for line in text.lines().filter(|line| KEPT.contains(&first_word(line))) {
+    ours.push_str(&format!("{}\n", nameserver_line(conf)));
+    for line in text.lines().filter(|line| PRESERVED_KEYWORDS.contains(&first_word(line))) {
         ours.push_str(&format!("{line}\n"));
     }
     ours
 }
 
 /// What a file of ours says of the one that was there before.
-fn before(ours: &str) -> String {
-    let servers = ours.lines().filter_map(|line| line.strip_prefix(BEFORE));
-    let rest = ours.lines().filter(|line| KEPT.contains(&first_word(line)));
+fn reconstruct_original(ours: &str) -> String {
+    let servers = ours.lines().filter_map(|line| line.strip_prefix(ORIGINAL_PREFIX));
+    let rest = ours.lines().filter(|line| PRESERVED_KEYWORDS.contains(&first_word(line)));
     servers.chain(rest).map(|line| format!("{line}\n")).collect()
 }
 
@@ -128,16 +128,16 @@ fn first_word(line: &str) -> &str {
 }
 
 /// Keeps the original: a link as a link, a file as a file that is complete or not there.
-fn keep(path: &Path, linked: bool) -> io::Result<()> {
-    let kept = beside(path);
+fn back_up(path: &Path, linked: bool) -> io::Result<()> {
+    let backup = backup_path(path);
     if linked {
-        match fs::remove_file(&kept) {
+        match fs::remove_file(&backup) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        return symlink(fs::read_link(path)?, &kept);
+        return symlink(fs::read_link(path)?, &backup);
     }
-    replace(&kept, &fs::read_to_string(path)?)
+    replace(&backup, &fs::read_to_string(path)?)
 }
 
 /// Writes a file anew. Not for one that a container runtime has mounted, which can only be written in place.
@@ -157,12 +157,12 @@ mod tests {
 
     const ORIGINAL: &str = "# by dhcp\nnameserver 10.0.0.2\nnameserver 10.0.0.3\nsearch shop.internal internal\noptions ndots:2\n";
 
-    fn conf(path: &Path, dns: &str) -> ResolvConf {
-        ResolvConf { path: path.to_owned(), dns: dns.parse().unwrap() }
+    fn conf(path: &Path, dns: &str) -> ResolvConfOverride {
+        ResolvConfOverride { path: path.to_owned(), dns: dns.parse().unwrap() }
     }
 
-    fn record(dir: &Path) -> Record {
-        Record::open(dir.join("record")).unwrap()
+    fn record(dir: &Path) -> InstallRecord {
+        InstallRecord::open(dir.join("record")).unwrap()
     }
 
     #[test]
@@ -172,9 +172,9 @@ mod tests {
         fs::write(&path, ORIGINAL).unwrap();
         let mut record = record(dir.path());
         for dns in ["127.0.0.1", "127.0.0.1", "::1"] {
-            point(&conf(&path, dns), &mut record).unwrap();
-            assert!(points(&conf(&path, dns)).unwrap());
-            assert_eq!(fs::read_to_string(beside(&path)).unwrap(), ORIGINAL);
+            install(&conf(&path, dns), &mut record).unwrap();
+            assert!(is_installed(&conf(&path, dns)).unwrap());
+            assert_eq!(fs::read_to_string(backup_path(&path)).unwrap(), ORIGINAL);
             let text = fs::read_to_string(&path).unwrap();
             let servers: Vec<_> = text.lines().filter(|line| line.starts_with("nameserver")).collect();
             assert_eq!(servers, [format!("nameserver {dns}")]);
@@ -188,7 +188,7 @@ mod tests {
         assert_eq!(record.resolv_confs().count(), 1);
         assert!(restore(&path).unwrap());
         assert_eq!(fs::read_to_string(&path).unwrap(), ORIGINAL);
-        assert!(!beside(&path).exists() && !restore(&path).unwrap());
+        assert!(!backup_path(&path).exists() && !restore(&path).unwrap());
     }
 
     #[test]
@@ -198,10 +198,10 @@ mod tests {
         fs::write(&target, ORIGINAL).unwrap();
         symlink("stub.conf", &path).unwrap();
         let conf = conf(&path, "127.0.0.1");
-        point(&conf, &mut record(dir.path())).unwrap();
-        assert!(points(&conf).unwrap() && !path.is_symlink());
+        install(&conf, &mut record(dir.path())).unwrap();
+        assert!(is_installed(&conf).unwrap() && !path.is_symlink());
         assert_eq!(fs::read_to_string(&target).unwrap(), ORIGINAL);
-        assert_eq!(fs::read_to_string(beside(&path)).unwrap(), ORIGINAL);
+        assert_eq!(fs::read_to_string(backup_path(&path)).unwrap(), ORIGINAL);
         assert!(restore(&path).unwrap() && path.is_symlink());
         assert_eq!(fs::read_link(&path).unwrap(), Path::new("stub.conf"));
     }
@@ -213,12 +213,12 @@ mod tests {
         fs::write(&path, ORIGINAL).unwrap();
         assert!(changed(&record(dir.path()), &path).unwrap().is_empty());
         let conf = conf(&path, "127.0.0.1");
-        point(&conf, &mut record(dir.path())).unwrap();
+        install(&conf, &mut record(dir.path())).unwrap();
         fs::remove_file(dir.path().join("record")).unwrap();
         // as `cleanup` finds it, and as `init` does
         assert_eq!(changed(&record(dir.path()), &path).unwrap(), std::slice::from_ref(&path));
         let mut record = record(dir.path());
-        point(&conf, &mut record).unwrap();
+        install(&conf, &mut record).unwrap();
         assert_eq!(record.resolv_confs().collect::<Vec<_>>(), [&path]);
         assert!(restore(&path).unwrap());
         assert_eq!(fs::read_to_string(&path).unwrap(), ORIGINAL);
@@ -229,10 +229,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("resolv.conf");
         fs::write(&path, ORIGINAL).unwrap();
-        point(&conf(&path, "127.0.0.1"), &mut record(dir.path())).unwrap();
-        fs::remove_file(beside(&path)).unwrap();
-        point(&conf(&path, "::1"), &mut record(dir.path())).unwrap();
-        assert!(restore(&path).unwrap() && !is_pointed(&path));
+        install(&conf(&path, "127.0.0.1"), &mut record(dir.path())).unwrap();
+        fs::remove_file(backup_path(&path)).unwrap();
+        install(&conf(&path, "::1"), &mut record(dir.path())).unwrap();
+        assert!(restore(&path).unwrap() && !is_managed(&path));
         assert_eq!(fs::read_to_string(&path).unwrap(), ORIGINAL.replace("# by dhcp\n", ""));
     }
 
@@ -242,21 +242,21 @@ mod tests {
         let path = dir.path().join("resolv.conf");
         fs::write(&path, ORIGINAL).unwrap();
         let conf = conf(&path, "127.0.0.1");
-        point(&conf, &mut record(dir.path())).unwrap();
+        install(&conf, &mut record(dir.path())).unwrap();
         fs::write(&path, "nameserver 10.9.9.9\n").unwrap();
-        assert!(!points(&conf).unwrap());
+        assert!(!is_installed(&conf).unwrap());
         assert!(!restore(&path).unwrap());
         assert_eq!(fs::read_to_string(&path).unwrap(), "nameserver 10.9.9.9\n");
         // and it is what is kept the next time
-        point(&conf, &mut record(dir.path())).unwrap();
-        assert_eq!(fs::read_to_string(beside(&path)).unwrap(), "nameserver 10.9.9.9\n");
+        install(&conf, &mut record(dir.path())).unwrap();
+        assert_eq!(fs::read_to_string(backup_path(&path)).unwrap(), "nameserver 10.9.9.9\n");
     }
 
     #[test]
     fn a_file_that_is_not_there_is_named() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("resolv.conf");
-        let error = point(&conf(&path, "127.0.0.1"), &mut record(dir.path())).unwrap_err();
+        let error = install(&conf(&path, "127.0.0.1"), &mut record(dir.path())).unwrap_err();
         assert!(error.to_string().contains("resolv.conf"), "{error}");
         assert!(!restore(&path).unwrap());
     }

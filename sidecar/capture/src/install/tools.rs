@@ -6,27 +6,27 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 /// Where system programs are, even if the caller's PATH leaves them out.
-const SYSTEM: [&str; 2] = ["/usr/sbin", "/sbin"];
+const SYSTEM_DIRS: [&str; 2] = ["/usr/sbin", "/sbin"];
 
 /// What a program answered.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Answer {
+pub(super) struct ToolOutput {
     pub(super) ok: bool,
     pub(super) stdout: String,
     pub(super) stderr: String,
 }
 
-impl Answer {
+impl ToolOutput {
     /// The error that `command` failed, if it did.
     pub(super) fn or_failed(self, command: &[String]) -> Result<Self, CaptureError> {
         if self.ok {
             return Ok(self);
         }
-        let said = self.stderr.trim().to_owned();
-        if said.contains("Operation not permitted") {
-            return Err(CaptureError::NotPermitted { said });
+        let message = self.stderr.trim().to_owned();
+        if message.contains("Operation not permitted") {
+            return Err(CaptureError::NotPermitted { stderr: message });
         }
-        Err(CaptureError::Failed { command: command.join(" "), said })
+        Err(CaptureError::Failed { command: command.join(" "), stderr: message })
     }
 }
 
@@ -36,8 +36,9 @@ impl Answer {
 /// It is nowhere.
 pub(super) fn find(tool: &str) -> Result<PathBuf, CaptureError> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain(SYSTEM.iter().map(PathBuf::from));
-    let mut candidates = folders.filter(|folder| folder.is_absolute()).map(|folder| folder.join(tool));
+    let directories = std::env::split_paths(&path).chain(SYSTEM_DIRS.iter().map(PathBuf::from));
+    let mut candidates =
+        directories.filter(|directory| directory.is_absolute()).map(|directory| directory.join(tool));
     candidates.find(|file| file.is_file()).ok_or_else(|| {
         let package = if tool == "nft" { "nftables" } else { "iproute2" };
         CaptureError::ToolMissing { tool: tool.to_owned(), package }
@@ -48,9 +49,9 @@ pub(super) fn find(tool: &str) -> Result<PathBuf, CaptureError> {
 ///
 /// # Errors
 /// It is not there or could not be run. That it failed is part of the answer.
-pub(super) fn run(command: &[String], input: Option<&str>) -> Result<Answer, CaptureError> {
-    let Some((tool, arguments)) = command.split_first() else { return Ok(Answer::default()) };
-    let failed = |source| CaptureError::NotRun { command: command.join(" "), source };
+pub(super) fn run(command: &[String], input: Option<&str>) -> Result<ToolOutput, CaptureError> {
+    let Some((tool, arguments)) = command.split_first() else { return Ok(ToolOutput::default()) };
+    let failed = |source| CaptureError::Spawn { command: command.join(" "), source };
     let mut child = Command::new(find(tool)?)
         .args(arguments)
         // what they say is read below
@@ -69,7 +70,7 @@ pub(super) fn run(command: &[String], input: Option<&str>) -> Result<Answer, Cap
         }
     }
     let output = child.wait_with_output().map_err(failed)?;
-    Ok(Answer {
+    Ok(ToolOutput {
         ok: output.status.success(),
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
@@ -82,20 +83,20 @@ pub(super) fn run(command: &[String], input: Option<&str>) -> Result<Answer, Cap
 /// What `nft` says, as an operator needs it.
 pub(super) fn nft(script: &str) -> Result<(), CaptureError> {
     let command = ["nft", "-f", "-"].map(str::to_owned);
-    let answer = run(&command, Some(script))?;
-    if answer.ok { Ok(()) } else { Err(nft_error(&answer.stderr)) }
+    let output = run(&command, Some(script))?;
+    if output.ok { Ok(()) } else { Err(nft_error(&output.stderr)) }
 }
 
 /// What a failure of `nft` means. It names the line that the kernel refused, but not what the kernel lacks.
 pub(super) fn nft_error(stderr: &str) -> CaptureError {
-    let said = stderr.trim().to_owned();
-    if said.contains("Operation not permitted") {
-        return CaptureError::NotPermitted { said };
+    let message = stderr.trim().to_owned();
+    if message.contains("Operation not permitted") {
+        return CaptureError::NotPermitted { stderr: message };
     }
     let lacking =
         ["No such file or directory", "Operation not supported", "Protocol not supported", "Protocol error"];
-    if !lacking.iter().any(|words| said.contains(words)) {
-        return CaptureError::Failed { command: "nft -f -".to_owned(), said };
+    if !lacking.iter().any(|words| message.contains(words)) {
+        return CaptureError::Failed { command: "nft -f -".to_owned(), stderr: message };
     }
     // the first that fits: a refused rule is quoted, and so are the rules around it in some releases
     let features = [
@@ -106,10 +107,10 @@ pub(super) fn nft_error(stderr: &str) -> CaptureError {
         ("zone set", "connection tracking zones (CONFIG_NF_CONNTRACK_ZONES)", "nft_ct"),
         ("ct state", "connection tracking", "nft_ct"),
     ];
-    let found = features.iter().find(|(words, ..)| said.contains(words));
+    let found = features.iter().find(|(words, ..)| message.contains(words));
     let (feature, module) =
         found.map_or(("nftables", "nf_tables"), |&(_, feature, module)| (feature, module));
-    CaptureError::KernelLacks { feature, module, said }
+    CaptureError::MissingKernelFeature { feature, module, stderr: message }
 }
 
 #[cfg(test)]
@@ -130,8 +131,8 @@ mod tests {
 
     #[test]
     fn a_program_gets_its_input_and_gives_its_answer() {
-        let answer = run(&line("cat"), Some("hello")).unwrap();
-        assert!(answer.ok && answer.stdout == "hello", "{answer:?}");
+        let output = run(&line("cat"), Some("hello")).unwrap();
+        assert!(output.ok && output.stdout == "hello", "{output:?}");
         let failed = run(&line("cat /nowhere/at/all"), None).unwrap();
         let error = failed.or_failed(&line("cat /nowhere/at/all")).unwrap_err();
         assert!(error.to_string().starts_with("`cat /nowhere/at/all` failed: "), "{error}");
@@ -145,7 +146,7 @@ mod tests {
             format!("/dev/stdin:25:3-99: Error: Could not process rule: {why}\n\t\t{rule}\n\t\t^^^^^^^^^\n")
         };
         let absent = "No such file or directory";
-        for (said, reason, part) in [
+        for (message, reason, part) in [
             (
                 rule("iif \"lo\" meta l4proto udp tproxy ip to 127.0.0.1:15001 accept", absent),
                 "kernel_lacks",
@@ -178,8 +179,8 @@ mod tests {
                 "syntax error",
             ),
         ] {
-            let error = nft_error(&said);
-            assert_eq!(error.reason(), reason, "{said}");
+            let error = nft_error(&message);
+            assert_eq!(error.reason(), reason, "{message}");
             assert!(error.to_string().contains(part), "{error}");
         }
     }

@@ -15,7 +15,7 @@ const PROTOCOL: &str = "243";
 
 /// A route for the virtual addresses of one family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Route {
+pub struct LocalRoute {
     /// `-4` or `-6`.
     family: &'static str,
     network: (IpAddr, u8),
@@ -24,24 +24,24 @@ pub struct Route {
     source: IpAddr,
 }
 
-const V4: Route = Route {
+const V4: LocalRoute = LocalRoute {
     family: "-4",
     network: (IpAddr::V4(Vip::V4_NET.0), Vip::V4_NET.1),
     source: IpAddr::V4(Ipv4Addr::LOCALHOST),
 };
-const V6: Route = Route {
+const V6: LocalRoute = LocalRoute {
     family: "-6",
     network: (IpAddr::V6(Vip::V6_NET.0), Vip::V6_NET.1),
     source: IpAddr::V6(Ipv6Addr::LOCALHOST),
 };
 
 /// The routes that `config` needs.
-pub(super) fn of(config: &CaptureConfig) -> Vec<Route> {
+pub(super) fn required(config: &CaptureConfig) -> Vec<LocalRoute> {
     let wanted = [(config.ipv4, V4), (config.ipv6, V6)];
     wanted.into_iter().filter_map(|(wanted, route)| wanted.then_some(route)).collect()
 }
 
-impl Route {
+impl LocalRoute {
     /// Every route that there can be.
     pub const ALL: [Self; 2] = [V4, V6];
 
@@ -51,7 +51,7 @@ impl Route {
     }
 
     /// The command that makes it, or leaves it as it is.
-    pub fn addition(&self) -> Vec<String> {
+    pub fn add_command(&self) -> Vec<String> {
         let line = format!(
             "ip {} route replace local {} dev lo proto {PROTOCOL} src {}",
             self.family,
@@ -62,12 +62,12 @@ impl Route {
     }
 
     /// The command that removes it; it fails if there is none.
-    pub fn removal(&self) -> Vec<String> {
+    pub fn delete_command(&self) -> Vec<String> {
         words(&format!("ip {} route del local {} dev lo proto {PROTOCOL}", self.family, self.network()))
     }
 
     /// The command that prints it, or nothing.
-    pub fn question(&self) -> Vec<String> {
+    pub fn show_command(&self) -> Vec<String> {
         let line =
             format!("ip {} route show table local exact {} proto {PROTOCOL}", self.family, self.network());
         words(&line)

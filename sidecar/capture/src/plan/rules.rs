@@ -1,7 +1,7 @@
 //! The nftables rules of `redirect`. They live in a table of their own, which is made anew as a whole: nothing else of the host
 //! is touched, and installing them twice is as good as once.
 
-use crate::config::{CaptureConfig, Inbound, Networks, Redirect};
+use crate::config::{CaptureConfig, InboundMode, IpNetworks, RedirectConfig};
 use causeway_model::Vip;
 use ipnet::IpNet;
 use std::fmt::{Display, Write as _};
@@ -10,92 +10,93 @@ use std::net::Ipv4Addr;
 /// The family and name of the table.
 pub const TABLE: &str = "inet causeway";
 
-/// Where the sidecar, which may not read these rules, sees whether [`Inbound::Refuse`] holds for a port: connections there are rejected then.
-/// Nothing is bound to this address alone, so without the rule whoever answers there listens on all addresses.
+/// Where the sidecar, which may not read these rules, sees whether [`InboundMode::Refuse`] holds
+/// for a port: connections there are rejected then. Nothing is bound to this address alone, so
+/// without the rule whoever answers there listens on all addresses.
 pub const INBOUND_CHECK: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 7);
 
 /// The connection-tracking zone of what is left alone; any number that nobody else uses.
 const ZONE: u16 = 15001;
 
 /// Begins a connection. Rules that did not see the beginning of one leave it alone, so that installing them breaks nothing.
-const FIRST: &str = "tcp flags & (fin | syn | rst | ack) == syn";
+const SYN_ONLY: &str = "tcp flags & (fin | syn | rst | ack) == syn";
 
 /// One rule, and why it is there: its comment, by which it is found again.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Rule {
+struct NftRule {
     text: String,
-    why: String,
+    comment: String,
 }
 
 /// A base chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Chain {
+struct NftChain {
     name: &'static str,
     /// Where in the packets' way. Priorities are numbers, because not every release of nft knows every name at every hook.
     hook: &'static str,
-    rules: Vec<Rule>,
+    rules: Vec<NftRule>,
 }
 
-impl Chain {
+impl NftChain {
     fn new(name: &'static str, hook: &'static str) -> Self {
         Self { name, hook, rules: Vec::new() }
     }
 
-    fn rule(&mut self, why: impl Into<String>, text: impl Into<String>) {
-        self.rules.push(Rule { text: text.into(), why: why.into() });
+    fn rule(&mut self, comment: impl Into<String>, text: impl Into<String>) {
+        self.rules.push(NftRule { text: text.into(), comment: comment.into() });
     }
 }
 
 /// All rules of a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Rules {
-    chains: Vec<Chain>,
+pub(super) struct NftRuleset {
+    chains: Vec<NftChain>,
     /// A chain that some kernels do not take.
-    apart: Chain,
+    conntrack_zones: NftChain,
 }
 
 /// The script that removes the table, whether it is there or not.
-pub(super) fn removal() -> String {
+pub(super) fn removal_script() -> String {
     format!("add table {TABLE}\ndelete table {TABLE}\n")
 }
 
-impl Rules {
-    pub(super) fn new(config: &CaptureConfig, redirect: &Redirect) -> Self {
+impl NftRuleset {
+    pub(super) fn new(config: &CaptureConfig, redirect: &RedirectConfig) -> Self {
         let mut chains = vec![outbound(config, redirect), datagrams(config, redirect)];
-        if redirect.inbound == Inbound::Refuse {
+        if redirect.inbound == InboundMode::Refuse {
             chains.push(inbound(redirect));
         }
-        let mut rules = Self { chains, apart: apart(redirect) };
+        let mut rules = Self { chains, conntrack_zones: conntrack_zones(redirect) };
         let settings = format!("settings {:016x}", fnv1a(rules.script().as_bytes()));
         if let Some(first) = rules.chains.first_mut().and_then(|chain| chain.rules.first_mut()) {
-            first.why = format!("{}; {settings}", first.why);
+            first.comment = format!("{}; {settings}", first.comment);
         }
         rules
     }
 
     /// For `nft -f -`.
     pub(super) fn script(&self) -> String {
-        removal() + &table(&self.chains)
+        removal_script() + &table(&self.chains)
     }
 
     /// The same for what is added after that, as far as the kernel can.
-    pub(super) fn addition(&self) -> String {
-        table(std::slice::from_ref(&self.apart))
+    pub(super) fn optional_script(&self) -> String {
+        table(std::slice::from_ref(&self.conntrack_zones))
     }
 
     /// The comments of the rules.
-    pub(super) fn marks(&self) -> Vec<String> {
-        let chains = self.chains.iter().chain([&self.apart]);
-        chains.flat_map(|chain| &chain.rules).map(|rule| rule.why.clone()).collect()
+    pub(super) fn comments(&self) -> Vec<String> {
+        let chains = self.chains.iter().chain([&self.conntrack_zones]);
+        chains.flat_map(|chain| &chain.rules).map(|rule| rule.comment.clone()).collect()
     }
 }
 
-fn table(chains: &[Chain]) -> String {
+fn table(chains: &[NftChain]) -> String {
     let mut script = format!("table {TABLE} {{\n");
-    for Chain { name, hook, rules } in chains {
+    for NftChain { name, hook, rules } in chains {
         let _ = writeln!(script, "\tchain {name} {{\n\t\ttype {hook}; policy accept;");
-        for Rule { text, why } in rules {
-            let _ = writeln!(script, "\t\t{text} comment \"{why}\"");
+        for NftRule { text, comment } in rules {
+            let _ = writeln!(script, "\t\t{text} comment \"{comment}\"");
         }
         script.push_str("\t}\n");
     }
@@ -106,8 +107,8 @@ fn table(chains: &[Chain]) -> String {
 /// Tracks what is left alone apart from what is captured, before anything is tracked. A flow is known by its addresses and ports: what was
 /// decided for an application's would hold for the next one from the same port, though that is the sidecar's own, and the other way round.
 /// Answers are unique, so they need no zone.
-fn apart(redirect: &Redirect) -> Chain {
-    let mut chain = Chain::new("apart", "filter hook output priority -300");
+fn conntrack_zones(redirect: &RedirectConfig) -> NftChain {
+    let mut chain = NftChain::new("apart", "filter hook output priority -300");
     for (owner, ids, whose) in [
         ("skuid", &redirect.uids, "the sidecar's own"),
         ("skgid", &redirect.gids, "the sidecar's own, by group"),
@@ -123,9 +124,9 @@ fn apart(redirect: &Redirect) -> Chain {
 }
 
 /// TCP and DNS of the application. A chain of this type sees the first packet of each connection.
-fn outbound(config: &CaptureConfig, redirect: &Redirect) -> Chain {
-    let mut chain = Chain::new("outbound", "nat hook output priority -100");
-    let old = FIRST.replace("==", "!=");
+fn outbound(config: &CaptureConfig, redirect: &RedirectConfig) -> NftChain {
+    let mut chain = NftChain::new("outbound", "nat hook output priority -100");
+    let old = SYN_ONLY.replace("==", "!=");
     chain.rule("connections from before", format!("meta l4proto tcp {old} return"));
     for (family, captured) in [("ipv4", config.ipv4), ("ipv6", config.ipv6)] {
         if !captured {
@@ -151,7 +152,7 @@ fn outbound(config: &CaptureConfig, redirect: &Redirect) -> Chain {
         chain.rule("users excluded", format!("meta skuid {} return", set(&redirect.exclude_uids)));
     }
     // before the networks, one of which the resolver is often in
-    questions(&mut chain, redirect);
+    dns_rules(&mut chain, redirect);
     exclusions(&mut chain, redirect);
     // this host's own addresses as well as 127.0.0.0/8 and ::1
     chain.rule("this host", "oif \"lo\" return");
@@ -164,15 +165,15 @@ fn outbound(config: &CaptureConfig, redirect: &Redirect) -> Chain {
 }
 
 /// The networks and ports that TCP is not captured to.
-fn exclusions(chain: &mut Chain, redirect: &Redirect) {
-    let Networks { v4, v6 } = &redirect.exclude;
+fn exclusions(chain: &mut NftChain, redirect: &RedirectConfig) {
+    let IpNetworks { v4, v6 } = &redirect.exclude;
     for (family, keyword, networks) in [("ipv4", "ip", selection(v4)), ("ipv6", "ip6", selection(v6))] {
         match networks {
-            Selection::None => {}
-            Selection::All => {
+            NetworkSelection::None => {}
+            NetworkSelection::All => {
                 chain.rule(format!("{family} excluded"), format!("meta nfproto {family} return"))
             }
-            Selection::These(set) => {
+            NetworkSelection::Set(set) => {
                 chain.rule(format!("{family} networks excluded"), format!("{keyword} daddr {set} return"));
             }
         }
@@ -183,7 +184,7 @@ fn exclusions(chain: &mut Chain, redirect: &Redirect) {
 }
 
 /// DNS, also to a stub resolver on loopback. Its questions to others must come from itself, or they would go in circles.
-fn questions(chain: &mut Chain, redirect: &Redirect) {
+fn dns_rules(chain: &mut NftChain, redirect: &RedirectConfig) {
     if redirect.exclude_ports.contains(53) {
         return;
     }
@@ -201,7 +202,7 @@ fn questions(chain: &mut Chain, redirect: &Redirect) {
     }
 }
 
-fn inclusions(chain: &mut Chain, include: &Networks) {
+fn inclusions(chain: &mut NftChain, include: &IpNetworks) {
     if include.is_empty() {
         return;
     }
@@ -209,11 +210,11 @@ fn inclusions(chain: &mut Chain, include: &Networks) {
         [("ipv4", "ip", selection(&include.v4)), ("ipv6", "ip6", selection(&include.v6))]
     {
         match networks {
-            Selection::All => {}
-            Selection::None => {
+            NetworkSelection::All => {}
+            NetworkSelection::None => {
                 chain.rule(format!("{family} not included"), format!("meta nfproto {family} return"));
             }
-            Selection::These(set) => {
+            NetworkSelection::Set(set) => {
                 chain.rule(
                     format!("{family} networks not included"),
                     format!("{keyword} daddr != {set} return"),
@@ -224,8 +225,8 @@ fn inclusions(chain: &mut Chain, include: &Networks) {
 }
 
 /// UDP to virtual addresses, which a local route brings to loopback. TPROXY keeps source and destination as they are.
-fn datagrams(config: &CaptureConfig, redirect: &Redirect) -> Chain {
-    let mut chain = Chain::new("datagrams", "filter hook prerouting priority -150");
+fn datagrams(config: &CaptureConfig, redirect: &RedirectConfig) -> NftChain {
+    let mut chain = NftChain::new("datagrams", "filter hook prerouting priority -150");
     for network in vip_networks(config) {
         let (to, port) = (destination(&network), redirect.outbound_port);
         let socket = match network {
@@ -241,8 +242,8 @@ fn datagrams(config: &CaptureConfig, redirect: &Redirect) -> Chain {
 }
 
 /// Plain traffic to served ports from other hosts is refused. What the sidecar delivers comes over loopback.
-fn inbound(redirect: &Redirect) -> Chain {
-    let mut chain = Chain::new("inbound", "filter hook input priority 0");
+fn inbound(redirect: &RedirectConfig) -> NftChain {
+    let mut chain = NftChain::new("inbound", "filter hook input priority 0");
     if !redirect.served_tcp.is_empty() {
         // tells the sidecar, which may not read these rules, that they are there
         chain.rule(
@@ -254,7 +255,7 @@ fn inbound(redirect: &Redirect) -> Chain {
         );
     }
     chain.rule("from this host", "iif \"lo\" accept");
-    let Networks { v4, v6 } = &redirect.inbound_from;
+    let IpNetworks { v4, v6 } = &redirect.inbound_from;
     if !v4.is_empty() {
         chain.rule("from ipv4 networks that may", format!("ip saddr {} accept", set(v4)));
     }
@@ -264,7 +265,7 @@ fn inbound(redirect: &Redirect) -> Chain {
     if !redirect.served_tcp.is_empty() {
         chain.rule(
             "plain TCP to served ports",
-            format!("tcp dport {{ {} }} {FIRST} reject with tcp reset", redirect.served_tcp),
+            format!("tcp dport {{ {} }} {SYN_ONLY} reject with tcp reset", redirect.served_tcp),
         );
     }
     if !redirect.served_udp.is_empty() {
@@ -293,21 +294,21 @@ fn destination(network: &IpNet) -> String {
 }
 
 /// The destinations of one family in a list.
-enum Selection {
+enum NetworkSelection {
     None,
     /// A prefix of no bits, which not every release of nft takes as a member of a set.
     All,
-    These(String),
+    Set(String),
 }
 
-fn selection<N: Into<IpNet> + Copy + Display>(networks: &[N]) -> Selection {
+fn selection<N: Into<IpNet> + Copy + Display>(networks: &[N]) -> NetworkSelection {
     if networks.is_empty() {
-        return Selection::None;
+        return NetworkSelection::None;
     }
     if networks.iter().any(|&network| network.into().prefix_len() == 0) {
-        return Selection::All;
+        return NetworkSelection::All;
     }
-    Selection::These(set(networks))
+    NetworkSelection::Set(set(networks))
 }
 
 fn set<T: Display>(members: &[T]) -> String {

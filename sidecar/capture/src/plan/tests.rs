@@ -1,11 +1,11 @@
 //! Plans against golden files: `UPDATE_GOLDEN=1 cargo test -p causeway-capture` rewrites them.
 
 use super::*;
-use crate::config::{Inbound, Networks, Ports, Redirect};
+use crate::config::{InboundMode, IpNetworks, PortRanges, RedirectConfig};
 use proptest::prelude::*;
 use std::path::PathBuf;
 
-fn golden(name: &str, plan: &Plan) {
+fn golden(name: &str, plan: &CapturePlan) {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
     let text = plan.to_string();
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
@@ -15,21 +15,21 @@ fn golden(name: &str, plan: &Plan) {
     assert_eq!(text, kept, "{name} is not what it was");
 }
 
-fn config(means: Means) -> CaptureConfig {
-    CaptureConfig { ipv4: true, ipv6: true, unprivileged_ports: false, means }
+fn config(method: CaptureMethod) -> CaptureConfig {
+    CaptureConfig { ipv4: true, ipv6: true, unprivileged_ports: false, method }
 }
 
-fn usual() -> Redirect {
-    Redirect { uids: vec![991], outbound_port: 15001, dns_port: 15053, ..Redirect::default() }
+fn usual() -> RedirectConfig {
+    RedirectConfig { uids: vec![991], outbound_port: 15001, dns_port: 15053, ..RedirectConfig::default() }
 }
 
-fn ports(text: &str) -> Ports {
-    text.split(',').map(|range| Ports::range(range).unwrap()).collect()
+fn ports(text: &str) -> PortRanges {
+    text.split(',').map(|range| PortRanges::parse_range(range).unwrap()).collect()
 }
 
 /// Every rule that there can be.
-fn everything() -> Redirect {
-    Redirect {
+fn everything() -> RedirectConfig {
+    RedirectConfig {
         uids: vec![991, 992],
         gids: vec![990],
         exclude_uids: vec![0, 1001],
@@ -38,13 +38,16 @@ fn everything() -> Redirect {
         dns_port: 1553,
         include_ports: ports("80,443,8000-8010"),
         exclude_ports: ports("22"),
-        include: Networks { v4: vec!["10.0.0.0/8".parse().unwrap()], v6: vec!["fd00::/8".parse().unwrap()] },
-        exclude: Networks {
+        include: IpNetworks {
+            v4: vec!["10.0.0.0/8".parse().unwrap()],
+            v6: vec!["fd00::/8".parse().unwrap()],
+        },
+        exclude: IpNetworks {
             v4: vec!["10.1.0.0/16".parse().unwrap()],
             v6: vec!["fd00:1::/32".parse().unwrap()],
         },
-        inbound: Inbound::Refuse,
-        inbound_from: Networks { v4: vec!["10.2.0.1/32".parse().unwrap()], v6: Vec::new() },
+        inbound: InboundMode::Refuse,
+        inbound_from: IpNetworks { v4: vec!["10.2.0.1/32".parse().unwrap()], v6: Vec::new() },
         served_tcp: ports("8080"),
         served_udp: ports("53,5000-5010"),
     }
@@ -52,14 +55,14 @@ fn everything() -> Redirect {
 
 #[test]
 fn the_usual_rules() {
-    golden("redirect.txt", &Plan::new(&config(Means::Redirect(Box::new(usual())))));
+    golden("redirect.txt", &CapturePlan::new(&config(CaptureMethod::Redirect(Box::new(usual())))));
 }
 
 #[test]
 fn all_rules_at_once() {
-    let mut config = config(Means::Redirect(Box::new(everything())));
+    let mut config = config(CaptureMethod::Redirect(Box::new(everything())));
     config.unprivileged_ports = true;
-    golden("redirect-all.txt", &Plan::new(&config));
+    golden("redirect-all.txt", &CapturePlan::new(&config));
 }
 
 #[test]
@@ -67,45 +70,49 @@ fn one_family_and_no_dns() {
     let mut redirect = usual();
     redirect.exclude_ports = ports("53");
     redirect.include.v4 = vec!["0.0.0.0/0".parse().unwrap()];
-    let mut config = config(Means::Redirect(Box::new(redirect)));
+    let mut config = config(CaptureMethod::Redirect(Box::new(redirect)));
     config.ipv6 = false;
-    golden("redirect-v4.txt", &Plan::new(&config));
+    golden("redirect-v4.txt", &CapturePlan::new(&config));
 }
 
 #[test]
 fn routes_and_a_resolver() {
-    let resolv_conf = ResolvConf { path: "/etc/resolv.conf".into(), dns: "127.0.0.1".parse().unwrap() };
-    golden("vip.txt", &Plan::new(&config(Means::Vip(Some(resolv_conf)))));
+    let resolv_conf =
+        ResolvConfOverride { path: "/etc/resolv.conf".into(), dns: "127.0.0.1".parse().unwrap() };
+    golden("vip.txt", &CapturePlan::new(&config(CaptureMethod::Vip(Some(resolv_conf)))));
 }
 
 #[test]
 fn listening_needs_nothing() {
-    assert!(Plan::new(&config(Means::Listen)).is_empty());
-    assert!(!Plan::new(&config(Means::Vip(None))).is_empty());
+    assert!(CapturePlan::new(&config(CaptureMethod::Listen)).is_empty());
+    assert!(!CapturePlan::new(&config(CaptureMethod::Vip(None))).is_empty());
 }
 
 #[test]
 fn a_removal_takes_what_any_plan_installs() {
-    let removal = Plan::removal();
+    let removal = CapturePlan::removal();
     golden("removal.txt", &removal);
-    let plan = Plan::new(&config(Means::Redirect(Box::new(usual()))));
+    let plan = CapturePlan::new(&config(CaptureMethod::Redirect(Box::new(usual()))));
     assert!(plan.nft_script.starts_with(&removal.nft_script));
     assert_eq!(plan.commands.len(), removal.commands.len());
 }
 
 #[test]
 fn rules_are_found_again_by_comments_that_fit() {
-    let plan = Plan::new(&config(Means::Redirect(Box::new(everything()))));
-    let mut marks = plan.marks.clone();
+    let plan = CapturePlan::new(&config(CaptureMethod::Redirect(Box::new(everything()))));
+    let mut marks = plan.rule_comments.clone();
     marks.sort_unstable();
     marks.dedup();
-    assert_eq!(marks.len(), plan.marks.len(), "two rules have one comment: {:?}", plan.marks);
-    for mark in &plan.marks {
+    assert_eq!(marks.len(), plan.rule_comments.len(), "two rules have one comment: {:?}", plan.rule_comments);
+    for mark in &plan.rule_comments {
         // NFTNL_UDATA_COMMENT_MAXLEN
         assert!(mark.len() < 128, "{mark}");
     }
-    let other = Plan::new(&config(Means::Redirect(Box::new(Redirect { dns_port: 5353, ..everything() }))));
-    assert_ne!(plan.marks[0], other.marks[0], "other settings are not told apart");
+    let other = CapturePlan::new(&config(CaptureMethod::Redirect(Box::new(RedirectConfig {
+        dns_port: 5353,
+        ..everything()
+    }))));
+    assert_ne!(plan.rule_comments[0], other.rule_comments[0], "other settings are not told apart");
 }
 
 proptest! {
@@ -117,12 +124,12 @@ proptest! {
         port in 1u16..,
         ipv6 in any::<bool>(),
     ) {
-        let redirect = Redirect {
+        let redirect = RedirectConfig {
             uids, exclude_uids: exclude, exclude_ports: std::iter::once(port..=port).collect(), ..everything()
         };
-        let mut config = config(Means::Redirect(Box::new(redirect)));
+        let mut config = config(CaptureMethod::Redirect(Box::new(redirect)));
         config.ipv6 = ipv6;
-        let marks = Plan::new(&config).marks;
+        let marks = CapturePlan::new(&config).rule_comments;
         let at = |mark: &str| marks.iter().position(|m| m == mark);
         prop_assert!(at("the sidecar itself").unwrap() < at("TCP to 240.0.0.0/8").unwrap());
         prop_assert!(at("TCP to 240.0.0.0/8").unwrap() < at("ports excluded").unwrap());

@@ -14,17 +14,17 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 /// How many datagrams one call takes at most.
 const SLOTS: usize = 16;
 /// More than the largest datagram. Pages that nothing was ever written to take no memory.
-const ROOM: usize = 65_536;
+const PAYLOAD_LEN: usize = 65_536;
 /// `sockaddr_in6`, the largest address.
-const NAME: usize = 28;
+const NAME_LEN: usize = 28;
 /// One control message with an address: a header of 16 bytes (12 with 32 bits), 28 bytes, padding.
-const CONTROL: usize = 64;
+const CONTROL_LEN: usize = 64;
 
 /// What one call took in. The memory is kept between calls.
-pub struct Batch {
+pub struct RedirectedBatch {
     payloads: Vec<u8>,
-    names: [[u8; NAME]; SLOTS],
-    controls: [[u8; CONTROL]; SLOTS],
+    names: [[u8; NAME_LEN]; SLOTS],
+    controls: [[u8; CONTROL_LEN]; SLOTS],
     /// The bytes of payload and of control messages of each datagram.
     lengths: [(usize, usize); SLOTS],
     used: usize,
@@ -32,7 +32,7 @@ pub struct Batch {
 
 /// A redirected datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Datagram<'a> {
+pub struct RedirectedDatagram<'a> {
     /// What it carries.
     pub payload: &'a [u8],
     /// Who sent it.
@@ -41,25 +41,25 @@ pub struct Datagram<'a> {
     pub original: SocketAddr,
 }
 
-impl Default for Batch {
+impl Default for RedirectedBatch {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl fmt::Debug for Batch {
+impl fmt::Debug for RedirectedBatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.all().map(|datagram| (datagram.source, datagram.original))).finish()
     }
 }
 
-impl Batch {
+impl RedirectedBatch {
     /// An empty one.
     pub fn new() -> Self {
         Self {
-            payloads: vec![0; SLOTS * ROOM],
-            names: [[0; NAME]; SLOTS],
-            controls: [[0; CONTROL]; SLOTS],
+            payloads: vec![0; SLOTS * PAYLOAD_LEN],
+            names: [[0; NAME_LEN]; SLOTS],
+            controls: [[0; CONTROL_LEN]; SLOTS],
             lengths: [(0, 0); SLOTS],
             used: 0,
         }
@@ -67,15 +67,16 @@ impl Batch {
 
     /// The datagrams to virtual addresses, in the order of arrival. What was sent straight to the socket is left out: it was
     /// never meant for the mesh.
-    pub fn iter(&self) -> impl Iterator<Item = Datagram<'_>> {
+    pub fn iter(&self) -> impl Iterator<Item = RedirectedDatagram<'_>> {
         self.all().filter(|datagram| Vip::contains(datagram.original.ip()))
     }
 
     /// Every datagram of which source and destination are known.
-    pub(super) fn all(&self) -> impl Iterator<Item = Datagram<'_>> {
-        let slots = self.payloads.chunks_exact(ROOM).zip(&self.names).zip(&self.controls).zip(&self.lengths);
+    pub(super) fn all(&self) -> impl Iterator<Item = RedirectedDatagram<'_>> {
+        let slots =
+            self.payloads.chunks_exact(PAYLOAD_LEN).zip(&self.names).zip(&self.controls).zip(&self.lengths);
         slots.take(self.used).filter_map(|(((payload, name), control), &(length, control_length))| {
-            Some(Datagram {
+            Some(RedirectedDatagram {
                 payload: payload.get(..length)?,
                 source: address(name)?,
                 original: destination(control.get(..control_length)?)?,
@@ -90,19 +91,19 @@ impl Batch {
     pub(super) fn receive(&mut self, socket: BorrowedFd<'_>) -> io::Result<()> {
         self.used = 0;
         let mut parts: [libc::iovec; SLOTS] =
-            std::array::from_fn(|_| libc::iovec { iov_base: std::ptr::null_mut(), iov_len: ROOM });
+            std::array::from_fn(|_| libc::iovec { iov_base: std::ptr::null_mut(), iov_len: PAYLOAD_LEN });
         // SAFETY: all fields of mmsghdr are integers and pointers, for which zero is a value
         let mut headers: [libc::mmsghdr; SLOTS] = unsafe { std::mem::zeroed() };
-        for (index, payload) in self.payloads.chunks_exact_mut(ROOM).enumerate() {
+        for (index, payload) in self.payloads.chunks_exact_mut(PAYLOAD_LEN).enumerate() {
             parts[index].iov_base = payload.as_mut_ptr().cast();
             let message = &mut headers[index].msg_hdr;
             message.msg_name = self.names[index].as_mut_ptr().cast();
-            message.msg_namelen = u32::try_from(NAME).unwrap_or_default();
+            message.msg_namelen = u32::try_from(NAME_LEN).unwrap_or_default();
             message.msg_iov = &raw mut parts[index];
             message.msg_iovlen = 1;
             message.msg_control = self.controls[index].as_mut_ptr().cast();
             // its type differs between C libraries
-            message.msg_controllen = CONTROL as _;
+            message.msg_controllen = CONTROL_LEN as _;
         }
         // SAFETY: `headers` holds SLOTS messages; their names, parts, controls and payloads point into `self` and `parts`, which
         // live through the call and are not used otherwise in it, and each length is that of what is pointed to
@@ -131,7 +132,7 @@ impl Batch {
 ///
 /// # Errors
 /// What the system says.
-pub(super) fn tell_destinations(socket: BorrowedFd<'_>, v4: bool) -> io::Result<()> {
+pub(super) fn enable_original_destination(socket: BorrowedFd<'_>, v4: bool) -> io::Result<()> {
     let (level, option) = if v4 {
         (libc::SOL_IP, libc::IP_RECVORIGDSTADDR)
     } else {
@@ -225,7 +226,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_to_an_end(control in prop::collection::vec(any::<u8>(), 0..CONTROL), small in 0usize..80) {
+        fn any_bytes_are_read_to_an_end(control in prop::collection::vec(any::<u8>(), 0..CONTROL_LEN), small in 0usize..80) {
             let _ = destination(&control);
             let _ = address(&control);
             // a length that fits is the interesting case

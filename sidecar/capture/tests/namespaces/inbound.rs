@@ -3,11 +3,11 @@
 use crate::programs::{Standing, ask, ask_udp, serve, serve_udp};
 use crate::{SIDECAR, config, hosts};
 use causeway_capture::plan::INBOUND_CHECK;
-use causeway_capture::{CaptureMode, CaptureOptions, Inbound, install, remove};
+use causeway_capture::{CaptureMode, CaptureOptions, InboundMode, install, remove};
 use std::io::ErrorKind;
 use std::net::{TcpListener, TcpStream, UdpSocket};
 
-fn options(inbound: Inbound) -> CaptureOptions {
+fn options(inbound: InboundMode) -> CaptureOptions {
     CaptureOptions {
         uid: vec![SIDECAR.to_string()],
         inbound: Some(inbound),
@@ -28,7 +28,7 @@ fn plain_traffic_is_refused_if_asked_for_and_passed_otherwise() {
     let listener = TcpListener::bind("10.77.0.1:8082").unwrap();
     let mut standing =
         Standing::new(&listener, || hosts.at_peer(|| TcpStream::connect("10.77.0.1:8082").unwrap()));
-    let mut refuse = options(Inbound::Refuse);
+    let mut refuse = options(InboundMode::Refuse);
     refuse.served_port.push("8082".into());
 
     install(&config(CaptureMode::Redirect, refuse)).unwrap();
@@ -58,12 +58,12 @@ fn plain_traffic_is_refused_if_asked_for_and_passed_otherwise() {
 
     // a node's kubelet, for its probes
     let from = vec!["10.77.0.2".into()];
-    let probed = CaptureOptions { inbound_from: from, ..options(Inbound::Refuse) };
+    let probed = CaptureOptions { inbound_from: from, ..options(InboundMode::Refuse) };
     install(&config(CaptureMode::Redirect, probed)).unwrap();
     assert_eq!(hosts.at_peer(|| ask("10.77.0.1:8080")).unwrap(), "application");
     assert!(hosts.at_peer(|| ask("[fd77::1]:8080")).is_err());
 
-    install(&config(CaptureMode::Redirect, options(Inbound::Pass))).unwrap();
+    install(&config(CaptureMode::Redirect, options(InboundMode::Pass))).unwrap();
     assert_eq!(hosts.at_peer(|| ask("10.77.0.1:8080")).unwrap(), "application");
     assert_eq!(hosts.at_peer(|| ask_udp("10.77.0.1:9000")).unwrap(), "application");
     remove().unwrap();

@@ -13,7 +13,7 @@ mod programs;
 mod redirect;
 mod vip;
 
-use causeway_capture::{Accounts, CaptureConfig, CaptureMode, CaptureOptions};
+use causeway_capture::{CaptureConfig, CaptureMode, CaptureOptions, HostInfo};
 use hosts::Hosts;
 use std::io::Write as _;
 
@@ -29,7 +29,7 @@ const APP: u32 = 64_996;
 /// A host that runs systemd-resolved.
 struct Resolved;
 
-impl Accounts for Resolved {
+impl HostInfo for Resolved {
     fn uid(&self, name: &str) -> Option<u32> {
         (name == "systemd-resolve").then_some(RESOLVER)
     }

@@ -6,7 +6,8 @@ use crate::programs::{
 };
 use crate::{APP, EXCLUDED, RESOLVER, SIDECAR, as_user, config, hosts};
 use causeway_capture::{
-    Batch, CaptureConfig, CaptureMode, CaptureOptions, ReplySocket, TransparentUdp, inspect, install, remove,
+    CaptureConfig, CaptureMode, CaptureOptions, RedirectedBatch, ReplySocket, TransparentUdp, inspect,
+    install, remove,
 };
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
@@ -135,7 +136,7 @@ fn udp_to_virtual_addresses_comes_as_it_was_sent_and_is_answered_from_there() {
             ("127.0.0.1:15001", "240.0.0.9:53"),
         ] {
             let captured = TransparentUdp::bind(listen.parse().unwrap()).unwrap();
-            let mut batch = Batch::new();
+            let mut batch = RedirectedBatch::new();
             let application = application_udp(to);
             let original: SocketAddr = to.parse().unwrap();
             // one that listens on the same port of all addresses, before and after there are answers
@@ -154,7 +155,7 @@ fn udp_to_virtual_addresses_comes_as_it_was_sent_and_is_answered_from_there() {
 /// A burst from the application, each datagram answered.
 async fn exchange(
     captured: &TransparentUdp,
-    batch: &mut Batch,
+    batch: &mut RedirectedBatch,
     application: &UdpSocket,
     original: SocketAddr,
     replies: &ReplySocket,
@@ -244,7 +245,7 @@ fn every_rule_that_there_can_be_is_taken_by_the_kernel() {
         exclude_port: words(&["22", "1-65535"]),
         include_cidr: words(&["10.0.0.0/8", "10.1.0.0/16", "0.0.0.0/1", "fd00::/8"]),
         exclude_cidr: words(&["10.1.0.0/16", "10.1.2.0/24", "10.1.2.3", "fd00:1::/32", "::/0"]),
-        inbound: Some(causeway_capture::Inbound::Refuse),
+        inbound: Some(causeway_capture::InboundMode::Refuse),
         served_port: words(&["8080", "53/udp"]),
         ..CaptureOptions::default()
     };

@@ -160,5 +160,5 @@ fn another_mode_takes_away_what_it_does_not_need() {
     assert!(inspect(&listen).unwrap().is_empty());
     assert_eq!(remove().unwrap(), Vec::<String>::new());
     // who may not install anything is not refused what needs nothing
-    assert_eq!(as_user(APP, || install(&listen)).unwrap(), causeway_capture::Changes::default());
+    assert_eq!(as_user(APP, || install(&listen)).unwrap(), causeway_capture::CaptureChanges::default());
 }

@@ -1,7 +1,7 @@
 //! One question to one upstream: over UDP from a port of its own, over TCP if the answer was too long.
 
-use super::message::{Malformed, Stored};
-use crate::question::{HEADER, Question};
+use super::message::{MalformedAnswerError, UpstreamAnswer};
+use crate::question::{DnsQuestion, HEADER};
 use crate::reply::opt_record;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -9,22 +9,22 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
 /// The largest datagram that is read. We ask for 1232 bytes, and a server that sends more is heard too.
-const DATAGRAM: usize = 4096;
+const MAX_DATAGRAM: usize = 4096;
 /// Datagrams that do not answer the question, after which the exchange is over: somebody is guessing.
-const STRAYS: usize = 16;
+const MAX_STRAY_DATAGRAMS: usize = 16;
 
 /// Why an upstream gave no answer.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
+pub(super) enum DnsExchangeError {
     #[error("no answer in time")]
     Timeout,
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("its answer is not one to the question")]
-    Malformed(#[from] Malformed),
+    Malformed(#[from] MalformedAnswerError),
 }
 
-impl Failure {
+impl DnsExchangeError {
     /// The stable word for metrics.
     pub(super) fn reason(&self) -> &'static str {
         match self {
@@ -36,27 +36,30 @@ impl Failure {
 }
 
 /// Asks `upstream` the `question`. Bounded in time by the caller.
-pub(super) async fn ask(upstream: SocketAddr, question: &Question) -> Result<Stored, Failure> {
+pub(super) async fn send_query(
+    upstream: SocketAddr,
+    question: &DnsQuestion,
+) -> Result<UpstreamAnswer, DnsExchangeError> {
     // with the port, 32 bits that a forger must guess (RFC 5452)
     let id = u16::try_from(random()? & 0xffff).unwrap_or_default();
     let query = query(question, id);
-    let answer = ask_udp(upstream, &query, question, id).await?;
+    let answer = query_udp(upstream, &query, question, id).await?;
     if !answer.is_truncated() {
         return Ok(answer);
     }
-    ask_tcp(upstream, &query, question, id).await
+    query_tcp(upstream, &query, question, id).await
 }
 
 fn random() -> io::Result<u32> {
     getrandom::u32().map_err(|error| io::Error::other(error.to_string()))
 }
 
-async fn ask_udp(
+async fn query_udp(
     upstream: SocketAddr,
     query: &[u8],
-    question: &Question,
+    question: &DnsQuestion,
     id: u16,
-) -> Result<Stored, Failure> {
+) -> Result<UpstreamAnswer, DnsExchangeError> {
     let any: SocketAddr = if upstream.is_ipv4() {
         (Ipv4Addr::UNSPECIFIED, 0).into()
     } else {
@@ -65,35 +68,35 @@ async fn ask_udp(
     let socket = UdpSocket::bind(any).await?;
     socket.connect(upstream).await?;
     socket.send(query).await?;
-    let mut packet = vec![0; DATAGRAM];
-    for _ in 0..STRAYS {
+    let mut packet = vec![0; MAX_DATAGRAM];
+    for _ in 0..MAX_STRAY_DATAGRAMS {
         let len = socket.recv(&mut packet).await?;
-        if let Ok(answer) = Stored::read(&packet[..len], question, id) {
+        if let Ok(answer) = UpstreamAnswer::read(&packet[..len], question, id) {
             return Ok(answer);
         }
     }
-    Err(Malformed.into())
+    Err(MalformedAnswerError.into())
 }
 
-async fn ask_tcp(
+async fn query_tcp(
     upstream: SocketAddr,
     query: &[u8],
-    question: &Question,
+    question: &DnsQuestion,
     id: u16,
-) -> Result<Stored, Failure> {
+) -> Result<UpstreamAnswer, DnsExchangeError> {
     let mut stream = TcpStream::connect(upstream).await?;
     // a question is at most 282 bytes long
     let len = u16::try_from(query.len()).unwrap_or_default();
     stream.write_all(&[&len.to_be_bytes(), query].concat()).await?;
     let mut packet = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut packet).await?;
-    let answer = Stored::read(&packet, question, id)?;
-    if answer.is_truncated() { Err(Malformed.into()) } else { Ok(answer) }
+    let answer = UpstreamAnswer::read(&packet, question, id)?;
+    if answer.is_truncated() { Err(MalformedAnswerError.into()) } else { Ok(answer) }
 }
 
 /// The question as its asker put it, in a message of our own: options of EDNS are between neighbours (RFC 6891 section 6.1.1),
 /// and the asker's id is not for others to see.
-fn query(question: &Question, id: u16) -> Vec<u8> {
+fn query(question: &DnsQuestion, id: u16) -> Vec<u8> {
     let meta = &question.meta;
     let mut query = Vec::with_capacity(HEADER + question.raw.len() + 11);
     query.extend_from_slice(&id.to_be_bytes());
@@ -101,8 +104,8 @@ fn query(question: &Question, id: u16) -> Vec<u8> {
     query.push(u8::from(meta.authentic_data) << 5 | u8::from(meta.checking_disabled) << 4);
     query.extend_from_slice(&[0, 1, 0, 0, 0, 0, 0, u8::from(question.edns.is_some())]);
     query.extend_from_slice(&question.raw);
-    if let Some(asked) = question.edns {
-        opt_record(&mut query, 0, asked.dnssec_ok, &[]);
+    if let Some(edns) = question.edns {
+        opt_record(&mut query, 0, edns.dnssec_ok, &[]);
     }
     query
 }
@@ -110,7 +113,7 @@ fn query(question: &Question, id: u16) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::question::{Transport, UDP_PAYLOAD};
+    use crate::question::{DnsTransport, UDP_PAYLOAD};
     use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
     use hickory_proto::rr::rdata::opt::EdnsOption;
     use hickory_proto::rr::{Name, RecordType};
@@ -124,7 +127,7 @@ mod tests {
         edns.set_dnssec_ok(true).set_max_payload(4096);
         edns.options_mut().insert(EdnsOption::Unknown(10, vec![1; 8]));
         asked.set_edns(edns);
-        let question = Question::read(&asked.to_vec().unwrap(), Transport::Tcp).unwrap();
+        let question = DnsQuestion::read(&asked.to_vec().unwrap(), DnsTransport::Tcp).unwrap();
         let sent = Message::from_vec(&query(&question, 9)).unwrap();
         assert_eq!((sent.id, sent.recursion_desired, sent.checking_disabled), (9, true, true));
         assert!(!sent.authentic_data);
@@ -133,7 +136,7 @@ mod tests {
         assert!(edns.flags().dnssec_ok && edns.options().as_ref().is_empty());
         assert_eq!(edns.max_payload(), UDP_PAYLOAD);
         asked.edns = None;
-        let question = Question::read(&asked.to_vec().unwrap(), Transport::Tcp).unwrap();
+        let question = DnsQuestion::read(&asked.to_vec().unwrap(), DnsTransport::Tcp).unwrap();
         assert!(Message::from_vec(&query(&question, 9)).unwrap().edns.is_none());
     }
 }

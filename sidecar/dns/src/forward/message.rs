@@ -1,7 +1,7 @@
 //! An upstream's answer, kept as it was written, and passed on with what belongs to the asker: id, case of the name, remaining
 //! lifetimes, and EDNS.
 
-use crate::question::{HEADER, Question};
+use crate::question::{DnsQuestion, HEADER};
 use crate::reply::{EXTENDED_ERROR, opt_record};
 use hickory_proto::op::{Header, Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::{RData, RecordType};
@@ -10,18 +10,18 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 /// The longest that a positive answer is kept.
-const KEEP: u32 = 86_400;
+const MAX_TTL: u32 = 86_400;
 /// The longest that a negative one is (RFC 2308 section 5 has one to three hours).
-const KEEP_NEGATIVE: u32 = 3_600;
+const MAX_NEGATIVE_TTL: u32 = 3_600;
 /// The most bytes of extended errors that are passed on.
-const OPTIONS: usize = 256;
+const MAX_OPTIONS_LEN: usize = 256;
 
 /// Not an answer to the question.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("not an answer to the question")]
-pub(crate) struct Malformed;
+pub(crate) struct MalformedAnswerError;
 
-impl From<DecodeError> for Malformed {
+impl From<DecodeError> for MalformedAnswerError {
     fn from(_: DecodeError) -> Self {
         Self
     }
@@ -29,7 +29,7 @@ impl From<DecodeError> for Malformed {
 
 /// An answer, without its EDNS record.
 #[derive(Clone, Debug)]
-pub(crate) struct Stored {
+pub(crate) struct UpstreamAnswer {
     bytes: Vec<u8>,
     /// Where lifetimes stand.
     ttls: Vec<usize>,
@@ -37,18 +37,18 @@ pub(crate) struct Stored {
     dnssec_ok: bool,
     /// Extended errors (RFC 8914), which are of use to the asker.
     options: Vec<u8>,
-    keep: u32,
+    cache_ttl: u32,
 }
 
 /// What is gathered from records on the way.
 #[derive(Default)]
-struct Lifetimes {
+struct MinimumTtls {
     answers: Option<u32>,
     negative: Option<u32>,
 }
 
 /// A record, as far as it is looked at.
-struct Seen<'a> {
+struct RawDnsRecord<'a> {
     start: usize,
     kind: RecordType,
     class: u16,
@@ -57,14 +57,14 @@ struct Seen<'a> {
     data: &'a [u8],
 }
 
-impl Stored {
+impl UpstreamAnswer {
     /// Reads an answer to `question`, which was asked with `id`.
-    pub(crate) fn read(packet: &[u8], question: &Question, id: u16) -> Result<Self, Malformed> {
+    pub(crate) fn read(packet: &[u8], question: &DnsQuestion, id: u16) -> Result<Self, MalformedAnswerError> {
         let mut decoder = BinDecoder::new(packet);
         let header = Header::read(&mut decoder)?;
         let is_answer = header.message_type == MessageType::Response && header.op_code == OpCode::Query;
         if !is_answer || header.id != id {
-            return Err(Malformed);
+            return Err(MalformedAnswerError);
         }
         let mut stored = Self {
             bytes: Vec::with_capacity(packet.len()),
@@ -72,29 +72,29 @@ impl Stored {
             code_high: 0,
             dnssec_ok: false,
             options: Vec::new(),
-            keep: 0,
+            cache_ttl: 0,
         };
         let counts = header.counts;
         if counts.queries == 0 && header.response_code != ResponseCode::NoError {
             // some refuse without repeating the question
-            stored.begin(&packet[..HEADER], &question.raw);
+            stored.set_question_only(&packet[..HEADER], &question.raw);
             return Ok(stored);
         }
         let raw = decoder.read_slice(question.raw.len())?.unverified(/* compared below */);
         if counts.queries != 1 || !is_same_question(raw, &question.raw) {
-            return Err(Malformed);
+            return Err(MalformedAnswerError);
         }
         let (end, additionals) =
             stored.read_records(&mut decoder, [counts.answers, counts.authorities, counts.additionals])?;
-        stored.bytes.extend_from_slice(packet.get(..end).ok_or(Malformed)?);
+        stored.bytes.extend_from_slice(packet.get(..end).ok_or(MalformedAnswerError)?);
         stored.bytes[10..HEADER].copy_from_slice(&additionals.to_be_bytes());
         if header.truncation || !matches!(stored.code(), ResponseCode::NoError | ResponseCode::NXDomain) {
-            stored.keep = 0;
+            stored.cache_ttl = 0;
         }
         Ok(stored)
     }
 
-    fn begin(&mut self, header: &[u8], question: &[u8]) {
+    fn set_question_only(&mut self, header: &[u8], question: &[u8]) {
         self.bytes.extend_from_slice(header);
         self.bytes.extend_from_slice(question);
         self.bytes[4..HEADER].copy_from_slice(&[0, 1, 0, 0, 0, 0, 0, 0]);
@@ -106,29 +106,29 @@ impl Stored {
         &mut self,
         decoder: &mut BinDecoder<'_>,
         counts: [u16; 3],
-    ) -> Result<(usize, u16), Malformed> {
-        let mut lifetimes = Lifetimes::default();
+    ) -> Result<(usize, u16), MalformedAnswerError> {
+        let mut ttls = MinimumTtls::default();
         let mut end = (0, counts[2]);
         for (section, count) in counts.into_iter().enumerate() {
             for at in 0..count {
-                let record = Seen::read(decoder)?;
+                let record = RawDnsRecord::read(decoder)?;
                 if section == 2 && record.kind == RecordType::OPT {
                     self.read_edns(&record);
                     end = (record.start, at);
                     break;
                 }
                 self.ttls.push(record.ttl_at);
-                lifetimes.see(section, &record);
+                ttls.observe(section, &record);
             }
         }
         if end.0 == 0 {
             end.0 = decoder.index();
         }
-        self.keep = lifetimes.keep();
+        self.cache_ttl = ttls.cache_ttl();
         Ok(end)
     }
 
-    fn read_edns(&mut self, record: &Seen<'_>) {
+    fn read_edns(&mut self, record: &RawDnsRecord<'_>) {
         let [code_high, _, flags, _] = record.ttl.to_be_bytes();
         (self.code_high, self.dnssec_ok) = (code_high, flags & 0x80 != 0);
         let mut rest = record.data;
@@ -137,7 +137,7 @@ impl Stored {
             let Some(next) = data.get(len..) else { return };
             let option = &rest[..4 + len];
             if u16::from_be_bytes([*c0, *c1]) == EXTENDED_ERROR
-                && self.options.len() + option.len() <= OPTIONS
+                && self.options.len() + option.len() <= MAX_OPTIONS_LEN
             {
                 self.options.extend_from_slice(option);
             }
@@ -157,8 +157,8 @@ impl Stored {
     }
 
     /// How long it may be kept; not at all if that is zero.
-    pub(crate) fn keep(&self) -> Duration {
-        Duration::from_secs(self.keep.into())
+    pub(crate) fn cache_ttl(&self) -> Duration {
+        Duration::from_secs(self.cache_ttl.into())
     }
 
     /// What it takes to keep it, in bytes.
@@ -175,7 +175,7 @@ impl Stored {
     }
 
     /// Writes it as the answer to `question`, `age` seconds after it came: as many records as the asker takes.
-    pub(crate) fn write(&self, question: &Question, age: u32, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, question: &DnsQuestion, age: u32, out: &mut Vec<u8>) {
         out.clear();
         let extra = if question.edns.is_some() { 11 + self.options.len() } else { 0 };
         let name_end = HEADER + question.raw.len();
@@ -187,21 +187,21 @@ impl Stored {
             let left = read_u32(&out[at..]).saturating_sub(age);
             out[at..at + 4].copy_from_slice(&left.to_be_bytes());
         }
-        if let Some(asked) = question.edns {
-            opt_record(out, self.code_high, asked.dnssec_ok && self.dnssec_ok, &self.options);
+        if let Some(edns) = question.edns {
+            opt_record(out, self.code_high, edns.dnssec_ok && self.dnssec_ok, &self.options);
         }
     }
 
     /// Where the last record ends that fits into `room` bytes, and how many do. Compressed names point to what is before them, so the first
     /// records are whole without the others.
-    fn fitting(&self, name_end: usize, room: usize) -> (usize, usize) {
+    fn fitting(&self, name_end: usize, capacity: usize) -> (usize, usize) {
         // behind a lifetime stand the length of the data and the data
         let ends = self.ttls.iter().map(|at| at + 6 + usize::from(read_u16(&self.bytes[at + 4..])));
-        let fitting = ends.take_while(|end| *end <= room);
+        let fitting = ends.take_while(|end| *end <= capacity);
         fitting.fold((name_end, 0), |(_, kept), end| (end, kept + 1))
     }
 
-    fn write_header(&self, question: &Question, kept: usize, out: &mut [u8]) {
+    fn write_header(&self, question: &DnsQuestion, kept: usize, out: &mut [u8]) {
         let meta = &question.meta;
         out[..2].copy_from_slice(&meta.id.to_be_bytes());
         let (mut left, mut missing) = (kept, [0; 3]);
@@ -224,7 +224,7 @@ impl Stored {
     }
 }
 
-impl<'a> Seen<'a> {
+impl<'a> RawDnsRecord<'a> {
     fn read(decoder: &mut BinDecoder<'a>) -> Result<Self, DecodeError> {
         let start = decoder.index();
         skip_name(decoder)?;
@@ -238,22 +238,22 @@ impl<'a> Seen<'a> {
     }
 }
 
-impl Lifetimes {
-    fn see(&mut self, section: usize, record: &Seen<'_>) {
+impl MinimumTtls {
+    fn observe(&mut self, section: usize, record: &RawDnsRecord<'_>) {
         // one with the first bit set is no lifetime at all (RFC 2181 section 8)
         let ttl = if record.ttl >> 31 == 0 { record.ttl } else { 0 };
         match (section, record.kind, record.data.last_chunk()) {
             (0, _, _) => self.answers = Some(self.answers.map_or(ttl, |least| least.min(ttl))),
             // its last number is how long a negative answer may be kept (RFC 2308 section 4)
             (1, RecordType::SOA, Some(&minimum)) if record.class == 1 => {
-                self.negative = Some(ttl.min(u32::from_be_bytes(minimum)).min(KEEP_NEGATIVE));
+                self.negative = Some(ttl.min(u32::from_be_bytes(minimum)).min(MAX_NEGATIVE_TTL));
             }
             _ => {}
         }
     }
 
-    fn keep(&self) -> u32 {
-        [self.answers, self.negative].into_iter().flatten().min().unwrap_or(0).min(KEEP)
+    fn cache_ttl(&self) -> u32 {
+        [self.answers, self.negative].into_iter().flatten().min().unwrap_or(0).min(MAX_TTL)
     }
 }
 

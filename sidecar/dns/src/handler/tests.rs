@@ -1,5 +1,5 @@
 use super::*;
-use crate::Upstreams;
+use crate::DnsUpstreams;
 use causeway_model::Vip;
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{Name, RecordType};
@@ -9,17 +9,20 @@ use std::pin::Pin;
 /// Knows every service but one, whatever its name.
 struct All;
 
-impl Names for All {
-    fn known(&self, name: &VipName) -> Option<Resolved> {
+impl MeshNames for All {
+    fn cached(&self, name: &VipName) -> Option<ResolvedVip> {
         let known = name.service.service().as_str() != "nobody";
-        known.then(|| Resolved {
+        known.then(|| ResolvedVip {
             vip: Vip::new(1).unwrap(),
             ports: vec!["80/http".parse().unwrap()].try_into().unwrap(),
             is_local: true,
         })
     }
 
-    fn resolve(&self, _: VipName) -> Pin<Box<dyn Future<Output = Result<Resolved, NameError>> + Send>> {
+    fn resolve(
+        &self,
+        _: VipName,
+    ) -> Pin<Box<dyn Future<Output = Result<ResolvedVip, MeshNameError>> + Send>> {
         Box::pin(std::future::pending())
     }
 
@@ -28,9 +31,9 @@ impl Names for All {
     }
 }
 
-fn handler(upstreams: &[SocketAddr]) -> Handler {
-    let config = DnsConfig { upstream: Upstreams::None, ..DnsConfig::default() };
-    Handler::new(&config, upstreams, Arc::new(All), DnsMetrics::new())
+fn handler(upstreams: &[SocketAddr]) -> DnsHandler {
+    let config = DnsConfig { upstream: DnsUpstreams::None, ..DnsConfig::default() };
+    DnsHandler::new(&config, upstreams, Arc::new(All), DnsMetrics::new())
 }
 
 fn asked(name: &Name, kind: RecordType) -> Vec<u8> {
@@ -40,24 +43,25 @@ fn asked(name: &Name, kind: RecordType) -> Vec<u8> {
 }
 
 /// Takes a message; what is sent must be a response that can be read and is not too long.
-fn take(handler: &Handler, packet: &[u8], transport: Transport) -> Option<Message> {
+fn take(handler: &DnsHandler, packet: &[u8], transport: DnsTransport) -> Option<Message> {
     let mut out = Vec::new();
     match handler.begin(packet, transport, &mut out) {
-        Step::Send => {
-            assert!(transport == Transport::Tcp || out.len() <= 1232);
+        DnsAction::Send => {
+            assert!(transport == DnsTransport::Tcp || out.len() <= 1232);
             let answer = Message::from_vec(&out).unwrap();
             assert_eq!((answer.message_type, &out[..2]), (MessageType::Response, &packet[..2]));
             Some(answer)
         }
-        Step::Drop | Step::Wait(_) => None,
+        DnsAction::Drop | DnsAction::Wait(_) => None,
     }
 }
 
 #[test]
 fn what_needs_nobody_is_said_at_once() {
     let handler = handler(&[]);
-    let at_once =
-        |name: &str| take(&handler, &asked(&Name::from_ascii(name).unwrap(), RecordType::A), Transport::Udp);
+    let at_once = |name: &str| {
+        take(&handler, &asked(&Name::from_ascii(name).unwrap(), RecordType::A), DnsTransport::Udp)
+    };
     for name in ["pay.shop.mesh.", "www.mesh.", "mesh.", "1.0.0.240.in-addr.arpa.", "example."] {
         assert!(at_once(name).is_some(), "{name}");
     }
@@ -68,8 +72,8 @@ proptest! {
     #[test]
     fn no_bytes_panic(packet in proptest::collection::vec(any::<u8>(), 0..200)) {
         let handler = handler(&["192.0.2.1:53".parse().unwrap()]);
-        take(&handler, &packet, Transport::Udp);
-        take(&handler, &packet, Transport::Tcp);
+        take(&handler, &packet, DnsTransport::Udp);
+        take(&handler, &packet, DnsTransport::Tcp);
     }
 
     #[test]
@@ -84,12 +88,12 @@ proptest! {
         let name = Name::from_labels(labels.iter().map(String::as_bytes)).unwrap();
         let name = name.append_domain(&Name::from_ascii(zone).unwrap()).unwrap();
         let mut packet = asked(&name, RecordType::from(kind));
-        take(&handler, &packet, Transport::Udp);
+        take(&handler, &packet, DnsTransport::Udp);
         if let Some(slot) = packet.get_mut(at) {
             *slot = byte;
         }
-        take(&handler, &packet, Transport::Udp);
-        take(&handler, &packet, Transport::Tcp);
+        take(&handler, &packet, DnsTransport::Udp);
+        take(&handler, &packet, DnsTransport::Tcp);
     }
 }
 
@@ -108,7 +112,7 @@ fn what_an_answer_costs() {
         let packet = asked(&Name::from_ascii(name).unwrap(), kind);
         let (rounds, begin) = (200_000, Instant::now());
         for _ in 0..rounds {
-            assert!(matches!(handler.begin(&packet, Transport::Udp, &mut out), Step::Send));
+            assert!(matches!(handler.begin(&packet, DnsTransport::Udp, &mut out), DnsAction::Send));
         }
         println!("{name} {kind}: {:?}", begin.elapsed() / rounds);
     }

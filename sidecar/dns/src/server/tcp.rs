@@ -1,8 +1,8 @@
 //! Questions over TCP (RFC 7766): several at a time on a connection, answers in the order in which they are known.
 
-use crate::config::Limits;
-use crate::handler::{Handler, Step};
-use crate::question::Transport;
+use crate::config::DnsLimits;
+use crate::handler::{DnsAction, DnsHandler};
+use crate::question::DnsTransport;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// The longest question that is read, in bytes.
-const QUESTION: usize = 4096;
+const MAX_QUERY_LEN: usize = 4096;
 /// The pause after a connection could not be taken: descriptors do not come back at once.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// What the listeners of a server share.
 #[derive(Clone, Debug)]
-pub(super) struct Listener {
-    handler: Arc<Handler>,
+pub(super) struct DnsTcpServer {
+    handler: Arc<DnsHandler>,
     connections: Arc<Semaphore>,
     idle: Duration,
     pipeline: usize,
@@ -29,10 +29,10 @@ pub(super) struct Listener {
     tasks: TaskTracker,
 }
 
-impl Listener {
+impl DnsTcpServer {
     pub(super) fn new(
-        handler: &Arc<Handler>,
-        limits: &Limits,
+        handler: &Arc<DnsHandler>,
+        limits: &DnsLimits,
         stop: &CancellationToken,
         tasks: &TaskTracker,
     ) -> Self {
@@ -54,18 +54,18 @@ impl Listener {
                 accepted = listener.accept() => accepted,
             };
             match accepted {
-                Ok((stream, _)) => self.take(stream),
+                Ok((stream, _)) => self.spawn_connection(stream),
                 Err(error) => {
                     tracing::warn!(%error, "a DNS connection cannot be taken");
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
     }
 
-    fn take(&self, stream: TcpStream) {
+    fn spawn_connection(&self, stream: TcpStream) {
         let Ok(permit) = Arc::clone(&self.connections).try_acquire_owned() else {
-            self.handler.metrics.refuse("tcp-connections");
+            self.handler.metrics.count_refused("tcp-connections");
             return;
         };
         let this = self.clone();
@@ -88,7 +88,7 @@ impl Listener {
     /// sender, so the writer ends after them.
     async fn read(&self, mut reader: OwnedReadHalf, answers: mpsc::Sender<Vec<u8>>) -> io::Result<()> {
         let pipeline = Arc::new(Semaphore::new(self.pipeline));
-        let mut packet = vec![0; QUESTION];
+        let mut packet = vec![0; MAX_QUERY_LEN];
         loop {
             let Ok(slot) = Arc::clone(&pipeline).acquire_owned().await else { return Ok(()) };
             let len = tokio::select! {
@@ -101,14 +101,14 @@ impl Listener {
                 },
             };
             let mut out = Vec::new();
-            match self.handler.begin(&packet[..len], Transport::Tcp, &mut out) {
-                Step::Send => {
+            match self.handler.begin(&packet[..len], DnsTransport::Tcp, &mut out) {
+                DnsAction::Send => {
                     if answers.send(out).await.is_err() {
                         return Ok(());
                     }
                 }
-                Step::Drop => return Ok(()),
-                Step::Wait(waiting) => {
+                DnsAction::Drop => return Ok(()),
+                DnsAction::Wait(waiting) => {
                     let (handler, answers) = (Arc::clone(&self.handler), answers.clone());
                     self.tasks.spawn(async move {
                         if handler.finish(*waiting, &mut out).await {
@@ -131,7 +131,7 @@ async fn read_question(reader: &mut OwnedReadHalf, packet: &mut [u8]) -> io::Res
         Err(error) => return Err(error),
     };
     let Some(packet) = packet.get_mut(..len) else {
-        return Err(io::Error::other(format!("a question of {len} bytes is longer than {QUESTION}")));
+        return Err(io::Error::other(format!("a question of {len} bytes is longer than {MAX_QUERY_LEN}")));
     };
     reader.read_exact(packet).await?;
     Ok(Some(len))
@@ -140,13 +140,13 @@ async fn read_question(reader: &mut OwnedReadHalf, packet: &mut [u8]) -> io::Res
 async fn write(
     mut writer: OwnedWriteHalf,
     mut queue: mpsc::Receiver<Vec<u8>>,
-    patience: Duration,
+    write_timeout: Duration,
 ) -> io::Result<()> {
     while let Some(answer) = queue.recv().await {
         // answers are bounded by what a length of two bytes can say
         let len = u16::try_from(answer.len()).map_err(io::Error::other)?;
         let message = [&len.to_be_bytes()[..], &answer].concat();
-        tokio::time::timeout(patience, writer.write_all(&message)).await??;
+        tokio::time::timeout(write_timeout, writer.write_all(&message)).await??;
     }
     writer.shutdown().await
 }

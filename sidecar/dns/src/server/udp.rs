@@ -1,7 +1,7 @@
 //! Questions in datagrams. What is known is answered by the loop that reads.
 
-use crate::handler::{Handler, Step, Waiting};
-use crate::question::Transport;
+use crate::handler::{DnsAction, DnsHandler, PendingQuestion};
+use crate::question::DnsTransport;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,49 +11,54 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// The longest question that is read; a sensible one has less than 600 bytes.
-const DATAGRAM: usize = 4096;
+const MAX_DATAGRAM: usize = 4096;
 /// Datagrams that are read before other tasks have their turn.
 const BATCH: usize = 64;
 /// The pause after an error of the socket, so that one that stays does not take a core.
-const PAUSE: Duration = Duration::from_millis(100);
+const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Answers what comes to `socket` until `stop`.
 pub(super) async fn serve(
-    handler: Arc<Handler>,
+    handler: Arc<DnsHandler>,
     socket: Arc<UdpSocket>,
     stop: CancellationToken,
     tasks: TaskTracker,
 ) {
-    let mut loops =
-        Loop { handler, socket, tasks, packet: vec![0; DATAGRAM], out: Vec::with_capacity(DATAGRAM) };
+    let mut server = DnsUdpServer {
+        handler,
+        socket,
+        tasks,
+        packet: vec![0; MAX_DATAGRAM],
+        out: Vec::with_capacity(MAX_DATAGRAM),
+    };
     let stopped = stop.cancelled();
     tokio::pin!(stopped);
     loop {
         let ready = tokio::select! {
             biased;
             () = &mut stopped => return,
-            ready = loops.socket.readable() => ready,
+            ready = server.socket.readable() => ready,
         };
         let read = match ready {
-            Ok(()) => loops.read_batch().await,
+            Ok(()) => server.read_batch().await,
             Err(error) => Err(error),
         };
         if let Err(error) = read {
             tracing::warn!(%error, "a DNS socket fails");
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(ERROR_BACKOFF).await;
         }
     }
 }
 
-struct Loop {
-    handler: Arc<Handler>,
+struct DnsUdpServer {
+    handler: Arc<DnsHandler>,
     socket: Arc<UdpSocket>,
     tasks: TaskTracker,
     packet: Vec<u8>,
     out: Vec<u8>,
 }
 
-impl Loop {
+impl DnsUdpServer {
     async fn read_batch(&mut self) -> io::Result<()> {
         for _ in 0..BATCH {
             let (len, from) = match self.socket.try_recv_from(&mut self.packet) {
@@ -61,17 +66,17 @@ impl Loop {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error),
             };
-            match self.handler.begin(&self.packet[..len], Transport::Udp, &mut self.out) {
-                Step::Send => send(&self.socket, &self.out, from).await,
-                Step::Drop => {}
-                Step::Wait(waiting) => self.wait(*waiting, from),
+            match self.handler.begin(&self.packet[..len], DnsTransport::Udp, &mut self.out) {
+                DnsAction::Send => send(&self.socket, &self.out, from).await,
+                DnsAction::Drop => {}
+                DnsAction::Wait(waiting) => self.wait(*waiting, from),
             }
         }
         tokio::task::yield_now().await;
         Ok(())
     }
 
-    fn wait(&self, waiting: Waiting, from: SocketAddr) {
+    fn wait(&self, waiting: PendingQuestion, from: SocketAddr) {
         let (handler, socket) = (Arc::clone(&self.handler), Arc::clone(&self.socket));
         self.tasks.spawn(async move {
             let mut out = Vec::new();

@@ -1,6 +1,6 @@
 //! The reverse zones of virtual addresses (RFC 1035 section 3.5, RFC 3596 section 2.5): nobody else can answer for them.
 
-use super::Owner;
+use super::ZoneNode;
 use crate::config::zone;
 use causeway_model::Vip;
 use hickory_proto::rr::Name;
@@ -30,17 +30,17 @@ fn nibble(ip: Ipv6Addr, at: usize) -> u128 {
 pub(super) fn owner<'a>(
     v4: bool,
     labels: impl DoubleEndedIterator<Item = &'a [u8]> + ExactSizeIterator,
-) -> Owner {
+) -> ZoneNode {
     let count = labels.len();
     if count == 0 {
-        return Owner::Apex;
+        return ZoneNode::Apex;
     }
     let full = if v4 { 3 } else { V6_NIBBLES };
-    let Some(parts) = parts(v4, labels.rev()) else { return Owner::Nothing };
+    let Some(parts) = parts(v4, labels.rev()) else { return ZoneNode::NonExistent };
     match count.cmp(&full) {
-        std::cmp::Ordering::Less => Owner::Between,
-        std::cmp::Ordering::Equal => Vip::from_ip(parts).map_or(Owner::Nothing, Owner::Reverse),
-        std::cmp::Ordering::Greater => Owner::Nothing,
+        std::cmp::Ordering::Less => ZoneNode::EmptyNonTerminal,
+        std::cmp::Ordering::Equal => Vip::from_ip(parts).map_or(ZoneNode::NonExistent, ZoneNode::Reverse),
+        std::cmp::Ordering::Greater => ZoneNode::NonExistent,
     }
 }
 
@@ -67,10 +67,10 @@ fn hex(label: &[u8]) -> Option<u128> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::zone::Zones;
+    use crate::zone::ServedZones;
 
-    fn owner_of(name: &Name) -> Option<Owner> {
-        Zones::new(&zone(["mesh"]), true, None).find(name).map(|(_, owner)| owner)
+    fn owner_of(name: &Name) -> Option<ZoneNode> {
+        ServedZones::new(&zone(["mesh"]), true, None).find(name).map(|(_, owner)| owner)
     }
 
     #[test]
@@ -78,7 +78,7 @@ mod tests {
         for number in [1, 0x0001_0203, Vip::MAX] {
             let vip = Vip::new(number).unwrap();
             for ip in [IpAddr::from(vip.v4()), vip.v6().into()] {
-                assert_eq!(owner_of(&Name::from(ip)), Some(Owner::Reverse(vip)), "{ip}");
+                assert_eq!(owner_of(&Name::from(ip)), Some(ZoneNode::Reverse(vip)), "{ip}");
             }
         }
     }
@@ -87,13 +87,13 @@ mod tests {
     fn addresses_that_stand_for_nothing_have_no_name() {
         for ip in ["240.0.0.0", "240.255.255.255", "fd9c:43a6:77c1::", "fd9c:43a6:77c1:1::1"] {
             let ip: IpAddr = ip.parse().unwrap();
-            assert_eq!(owner_of(&Name::from(ip)), Some(Owner::Nothing), "{ip}");
+            assert_eq!(owner_of(&Name::from(ip)), Some(ZoneNode::NonExistent), "{ip}");
         }
         let name = |name| owner_of(&Name::from_ascii(name).unwrap());
-        assert_eq!(name("240.in-addr.arpa."), Some(Owner::Apex));
-        assert_eq!(name("1.240.in-addr.arpa."), Some(Owner::Between));
-        assert_eq!(name("01.0.0.240.in-addr.arpa."), Some(Owner::Nothing));
-        assert_eq!(name("1.1.0.0.240.in-addr.arpa."), Some(Owner::Nothing));
+        assert_eq!(name("240.in-addr.arpa."), Some(ZoneNode::Apex));
+        assert_eq!(name("1.240.in-addr.arpa."), Some(ZoneNode::EmptyNonTerminal));
+        assert_eq!(name("01.0.0.240.in-addr.arpa."), Some(ZoneNode::NonExistent));
+        assert_eq!(name("1.1.0.0.240.in-addr.arpa."), Some(ZoneNode::NonExistent));
         for other in ["8.8.8.8", "241.0.0.1", "2001:db8::1"] {
             assert_eq!(owner_of(&Name::from(other.parse::<IpAddr>().unwrap())), None, "{other}");
         }

@@ -4,7 +4,7 @@ use crate::upstream::{Upstream, address};
 use crate::world::{
     DEADLINE, World, ask_tcp, ask_udp, config, exchange, extended_error, question, read_tcp, send_tcp, until,
 };
-use causeway_dns::{DnsMetrics, DnsServer, Names};
+use causeway_dns::{DnsMetrics, DnsServer, MeshNames};
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::RecordType;
 use proptest::prelude::*;
@@ -89,7 +89,7 @@ async fn sockets_are_handed_over_and_the_questions_that_wait_are_answered() {
     let config = config(&[upstream.address]);
     let names = World::start(&config);
     let bind = |sockets| {
-        let table = Arc::clone(&names.table) as Arc<dyn Names>;
+        let table = Arc::clone(&names.table) as Arc<dyn MeshNames>;
         match sockets {
             None => DnsServer::bind(&config, table, DnsMetrics::new()).unwrap(),
             Some(sockets) => DnsServer::from_sockets(sockets, &config, table, DnsMetrics::new()).unwrap(),

@@ -2,7 +2,7 @@
 
 use crate::upstream::{Upstream, address, answer};
 use crate::world::{World, ask_tcp, ask_udp, config, data, extended_error, plain, question, until};
-use causeway_dns::{DnsConfig, DnsMetrics, DnsServer, NameError, Names, Resolved, Upstreams};
+use causeway_dns::{DnsConfig, DnsMetrics, DnsServer, DnsUpstreams, MeshNameError, MeshNames, ResolvedVip};
 use causeway_model::VipName;
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::rdata::{CNAME, NULL, SOA};
@@ -108,7 +108,7 @@ async fn names_of_the_kubernetes_cluster_keep_their_addresses_where_those_are_ca
     assert_eq!(*world.table.addresses.lock().unwrap(), expected);
     // without it the mesh says where its services are
     let failing = Upstream::start(|question, _| Some(answer(question, ResponseCode::ServFail))).await;
-    let upstream = Upstreams::List(vec![failing.address]);
+    let upstream = DnsUpstreams::List(vec![failing.address]);
     let alone = World::start(&DnsConfig { upstream, ..kubernetes });
     let said = alone.ask("pay.shop.svc.cluster.local.", RecordType::A).await;
     let vip = causeway_model::Vip::new(0x1_0203).unwrap().v4();
@@ -314,13 +314,16 @@ async fn one_question_that_comes_back_is_no_loop() {
 
 struct Nobody;
 
-impl Names for Nobody {
-    fn known(&self, _: &VipName) -> Option<Resolved> {
+impl MeshNames for Nobody {
+    fn cached(&self, _: &VipName) -> Option<ResolvedVip> {
         None
     }
 
-    fn resolve(&self, _: VipName) -> Pin<Box<dyn Future<Output = Result<Resolved, NameError>> + Send>> {
-        Box::pin(async { Err(NameError::Unknown) })
+    fn resolve(
+        &self,
+        _: VipName,
+    ) -> Pin<Box<dyn Future<Output = Result<ResolvedVip, MeshNameError>> + Send>> {
+        Box::pin(async { Err(MeshNameError::Unknown) })
     }
 }
 

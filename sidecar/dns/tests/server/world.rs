@@ -1,6 +1,6 @@
 //! A server, its names, and somebody who asks it.
 
-use causeway_dns::{DnsConfig, DnsMetrics, DnsServer, NameError, Names, Resolved, Upstreams};
+use causeway_dns::{DnsConfig, DnsMetrics, DnsServer, DnsUpstreams, MeshNameError, MeshNames, ResolvedVip};
 use causeway_model::{Vip, VipName};
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
 use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
@@ -22,7 +22,7 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
 /// Names that are known, and names that must be found out about: `late` comes, `gone` cannot be told, `never` does not end.
 #[derive(Default)]
 pub(crate) struct Table {
-    known: HashMap<VipName, Resolved>,
+    known: HashMap<VipName, ResolvedVip>,
     pub(crate) known_asked: AtomicUsize,
     pub(crate) resolve_asked: AtomicUsize,
     /// What it was told of services of the Kubernetes cluster.
@@ -34,14 +34,14 @@ impl Table {
         let ports: Vec<_> =
             ports.split(' ').filter(|port| !port.is_empty()).map(|port| port.parse().unwrap()).collect();
         let (vip, ports) = (Vip::new(number).unwrap(), ports.try_into().unwrap());
-        let resolved = Resolved { vip, ports, is_local: !name.starts_with("far") };
+        let resolved = ResolvedVip { vip, ports, is_local: !name.starts_with("far") };
         self.known.insert(name.parse().unwrap(), resolved);
         self
     }
 }
 
-impl Names for Table {
-    fn known(&self, name: &VipName) -> Option<Resolved> {
+impl MeshNames for Table {
+    fn cached(&self, name: &VipName) -> Option<ResolvedVip> {
         self.known_asked.fetch_add(1, Ordering::Relaxed);
         self.known.get(name).filter(|_| name.service.service().as_str() != "late").cloned()
     }
@@ -49,20 +49,20 @@ impl Names for Table {
     fn resolve(
         &self,
         name: VipName,
-    ) -> Pin<Box<dyn Future<Output = Result<Resolved, NameError>> + Send + 'static>> {
+    ) -> Pin<Box<dyn Future<Output = Result<ResolvedVip, MeshNameError>> + Send + 'static>> {
         self.resolve_asked.fetch_add(1, Ordering::Relaxed);
         let late = self.known.get(&name).cloned();
         Box::pin(async move {
             match name.service.service().as_str() {
-                "late" => late.ok_or(NameError::Unknown),
-                "gone" => Err(NameError::Unavailable("no gateway answers".to_owned())),
+                "late" => late.ok_or(MeshNameError::Unknown),
+                "gone" => Err(MeshNameError::Unavailable("no gateway answers".to_owned())),
                 "never" => std::future::pending().await,
-                _ => Err(NameError::Unknown),
+                _ => Err(MeshNameError::Unknown),
             }
         })
     }
 
-    fn has_addresses(&self, service: &VipName, ips: &[IpAddr], are_pods: bool) {
+    fn observe_addresses(&self, service: &VipName, ips: &[IpAddr], are_pods: bool) {
         self.addresses.lock().unwrap().push((service.clone(), ips.to_vec(), are_pods));
     }
 
@@ -88,7 +88,8 @@ impl Drop for World {
 
 /// A configuration for tests, with these upstreams.
 pub(crate) fn config(upstreams: &[SocketAddr]) -> DnsConfig {
-    let upstream = if upstreams.is_empty() { Upstreams::None } else { Upstreams::List(upstreams.to_vec()) };
+    let upstream =
+        if upstreams.is_empty() { DnsUpstreams::None } else { DnsUpstreams::List(upstreams.to_vec()) };
     DnsConfig { listen: vec!["127.0.0.1:0".parse().unwrap()], upstream, ..DnsConfig::default() }
 }
 
@@ -104,7 +105,8 @@ impl World {
             .with("bare.shop", 10, "")
             .with("far.shop", 11, "80/http");
         let (table, metrics) = (Arc::new(table), DnsMetrics::new());
-        let server = DnsServer::bind(config, Arc::clone(&table) as Arc<dyn Names>, metrics.clone()).unwrap();
+        let server =
+            DnsServer::bind(config, Arc::clone(&table) as Arc<dyn MeshNames>, metrics.clone()).unwrap();
         let address = server.local_addrs()[0];
         let stop = CancellationToken::new();
         let running = tokio::spawn({

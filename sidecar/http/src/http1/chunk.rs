@@ -1,16 +1,16 @@
 //! The chunks of a body (RFC 9112 section 7.1).
 
 use super::MAX_HEAD;
-use super::head::{Invalid, fields};
+use super::head::{Http1ParseError, headers};
 use bytes::{Buf, BytesMut};
 use http::HeaderMap;
 
 /// The longest line that says how long a chunk is, with its extensions, in bytes.
 const MAX_LINE: usize = 4096;
-const INVALID: Invalid = Invalid::Syntax("a chunk does not begin with its length");
+const INVALID: Http1ParseError = Http1ParseError::Syntax("a chunk does not begin with its length");
 
 /// The length of the chunk that `buffer` begins with, whose line is taken out; `None` if more must be read first.
-pub(super) fn length(buffer: &mut BytesMut) -> Result<Option<u64>, Invalid> {
+pub(super) fn length(buffer: &mut BytesMut) -> Result<Option<u64>, Http1ParseError> {
     let looked = &buffer[..buffer.len().min(MAX_LINE)];
     let Some(end) = looked.iter().position(|byte| *byte == b'\n') else {
         return if buffer.len() < MAX_LINE { Ok(None) } else { Err(INVALID) };
@@ -28,28 +28,28 @@ pub(super) fn length(buffer: &mut BytesMut) -> Result<Option<u64>, Invalid> {
 }
 
 /// Takes the line end after a chunk out of `buffer`; whether it was there.
-pub(super) fn end(buffer: &mut BytesMut) -> Result<bool, Invalid> {
+pub(super) fn end(buffer: &mut BytesMut) -> Result<bool, Http1ParseError> {
     match &buffer[..] {
         [b'\r', b'\n', ..] => {
             buffer.advance(2);
             Ok(true)
         }
         [] | [b'\r'] => Ok(false),
-        _ => Err(Invalid::Syntax("a chunk is longer than it says")),
+        _ => Err(Http1ParseError::Syntax("a chunk is longer than it says")),
     }
 }
 
 /// The trailers that `buffer` begins with, which are taken out; `None` if more must be read first.
-pub(super) fn trailers(buffer: &mut BytesMut) -> Result<Option<HeaderMap>, Invalid> {
+pub(super) fn trailers(buffer: &mut BytesMut) -> Result<Option<HeaderMap>, Http1ParseError> {
     if buffer.starts_with(b"\r\n") {
         buffer.advance(2);
         return Ok(Some(HeaderMap::new()));
     }
     let Some(end) = buffer.windows(4).position(|window| window == b"\r\n\r\n") else {
-        return if buffer.len() < MAX_HEAD { Ok(None) } else { Err(Invalid::TooLong) };
+        return if buffer.len() < MAX_HEAD { Ok(None) } else { Err(Http1ParseError::TooLong) };
     };
     let all = buffer.split_to(end + 4).freeze();
-    fields(&all).map(Some)
+    headers(&all).map(Some)
 }
 
 #[cfg(test)]

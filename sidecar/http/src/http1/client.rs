@@ -1,12 +1,12 @@
 //! Connections to an application that speaks HTTP/1.1.
 
-use super::head::{self, Head, Invalid};
-use super::reader::Reader;
-use super::received::Received;
-use super::sending::{self, Sending, Unsent};
-use super::{Framing, LINGER, Tunnel};
-use crate::application::{AppError, Unanswered};
-use crate::early::EarlyAnswers;
+use super::body::Http1Body;
+use super::head::{self, Http1Head, Http1ParseError};
+use super::reader::Http1Reader;
+use super::writer::{self, Http1WriteError, Http1Writer};
+use super::{BodyFraming, Http1Tunnel, LINGER};
+use crate::app_body::{AppError, SendRequestError};
+use crate::interim::InterimResponses;
 use crate::unacknowledged;
 use bytes::{Bytes, BytesMut};
 use http::header::{CONNECTION, CONTENT_LENGTH, TE, TRANSFER_ENCODING};
@@ -26,24 +26,24 @@ use tokio::time::sleep;
 
 /// A connection to an application, for one request at a time.
 #[derive(Debug)]
-pub(crate) struct Connection {
+pub(crate) struct Http1Connection {
     tcp: Arc<TcpStream>,
-    reader: Option<Reader>,
+    reader: Option<Http1Reader>,
     /// Gives the reader back, at the end of a response.
-    back: Option<oneshot::Receiver<Reader>>,
-    request: Arc<Progress>,
+    returned_reader: Option<oneshot::Receiver<Http1Reader>>,
+    request: Arc<RequestProgress>,
     /// Told when the response is over before the request is. If this is dropped before, nobody waits for the response.
-    answered: Option<oneshot::Sender<()>>,
+    response_done: Option<oneshot::Sender<()>>,
     /// Another request may follow.
-    keeps: bool,
+    keep_alive: bool,
     /// A request was answered on it.
     used: bool,
-    held: Arc<dyn Any + Send + Sync>,
+    guard: Arc<dyn Any + Send + Sync>,
 }
 
 /// What became of a request.
 #[derive(Debug, Default)]
-struct Progress {
+struct RequestProgress {
     /// Set when all of it is written.
     sent: SetOnce<()>,
     /// It is the last one on its connection.
@@ -52,12 +52,12 @@ struct Progress {
 
 /// Ends this side's half of a connection once its request is written. It keeps no connection open.
 #[derive(Clone, Debug)]
-pub struct HalfClose {
+pub struct HalfCloseHandle {
     tcp: Weak<TcpStream>,
-    request: Arc<Progress>,
+    request: Arc<RequestProgress>,
 }
 
-impl HalfClose {
+impl HalfCloseHandle {
     /// Says that nothing follows the request, when all of it is written.
     pub async fn after_request(self) {
         self.request.sent.wait().await;
@@ -69,19 +69,19 @@ impl HalfClose {
     }
 }
 
-impl Connection {
+impl Http1Connection {
     /// Speaks HTTP/1.1 on `tcp`; `held` is dropped with it.
-    pub(crate) fn new(tcp: TcpStream, held: impl Send + Sync + 'static) -> Self {
+    pub(crate) fn new(tcp: TcpStream, guard: impl Send + Sync + 'static) -> Self {
         let tcp = Arc::new(tcp);
         Self {
-            reader: Some(Reader::new(Arc::clone(&tcp))),
+            reader: Some(Http1Reader::new(Arc::clone(&tcp))),
             tcp,
-            back: None,
+            returned_reader: None,
             request: Arc::default(),
-            answered: None,
-            keeps: true,
+            response_done: None,
+            keep_alive: true,
             used: false,
-            held: Arc::new(held),
+            guard: Arc::new(guard),
         }
     }
 
@@ -94,23 +94,23 @@ impl Connection {
     }
 
     /// What ends this side's half of it after the next request.
-    pub(crate) fn half_close(&self) -> HalfClose {
-        HalfClose { tcp: Arc::downgrade(&self.tcp), request: Arc::clone(&self.request) }
+    pub(crate) fn half_close(&self) -> HalfCloseHandle {
+        HalfCloseHandle { tcp: Arc::downgrade(&self.tcp), request: Arc::clone(&self.request) }
     }
 
     /// Waits until the last request and its response are over; whether another one may follow.
-    pub(crate) async fn is_free(&mut self) -> bool {
-        if let Some(back) = self.back.take() {
-            self.reader = back.await.ok();
+    pub(crate) async fn wait_until_reusable(&mut self) -> bool {
+        if let Some(returned_reader) = self.returned_reader.take() {
+            self.reader = returned_reader.await.ok();
         }
         if self.reader.is_none() {
             return false;
         }
-        if let Some(answered) = self.answered.take() {
+        if let Some(response_done) = self.response_done.take() {
             // all may be written by now
-            let _ = answered.send(());
+            let _ = response_done.send(());
         }
-        if !self.keeps {
+        if !self.keep_alive {
             return false;
         }
         self.request.sent.wait().await;
@@ -118,61 +118,62 @@ impl Connection {
     }
 
     /// The connection, which changes to another protocol after the request.
-    pub(crate) async fn into_tunnel(self) -> Option<Tunnel> {
+    pub(crate) async fn into_tunnel(self) -> Option<Http1Tunnel> {
         self.request.sent.wait().await;
-        self.reader.map(Tunnel::new)
+        self.reader.map(Http1Tunnel::new)
     }
 
     /// Sends a request, and waits for the response. `early` is told of interim ones.
     pub(crate) async fn send<B>(
         &mut self,
         request: Request<B>,
-        early: &EarlyAnswers,
-    ) -> Result<Response<Received>, Unanswered<B>>
+        interim: &InterimResponses,
+    ) -> Result<Response<Http1Body>, SendRequestError<B>>
     where
         B: Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Send,
     {
         let Some(mut reader) = self.reader.take() else {
             let error = io::Error::from(ErrorKind::NotConnected).into();
-            return Err(Unanswered { error, unprocessed: Some(request.into_body()) });
+            return Err(SendRequestError { error, unprocessed: Some(request.into_body()) });
         };
         let method = request.method().clone();
         let mut sending = self.begin(request);
-        let (answered, sent) = exchange(&mut reader, (&mut sending, &self.request), &method, early).await;
-        let Head { message, framing, keeps } = match answered {
+        let (response, sent) = exchange(&mut reader, (&mut sending, &self.request), &method, interim).await;
+        let Http1Head { message, framing, keep_alive } = match response {
             Ok(head) => head,
             Err(error) => {
-                let unprocessed =
-                    self.used && !reader.amid && came_too_late(&error, &self.tcp, sending.written);
-                return Err(Unanswered { error, unprocessed: unprocessed.then_some(sending.body) });
+                let unprocessed = self.used
+                    && !reader.mid_message
+                    && closed_before_request(&error, &self.tcp, sending.written);
+                return Err(SendRequestError { error, unprocessed: unprocessed.then_some(sending.body) });
             }
         };
-        self.keeps = keeps && sent != Sent::Failed;
+        self.keep_alive = keep_alive && sent != SendProgress::Failed;
         self.used = true;
-        if sent == Sent::Some {
-            self.go_on(sending);
+        if sent == SendProgress::Partial {
+            self.send_in_background(sending);
         }
-        let changes = message.status() == StatusCode::SWITCHING_PROTOCOLS
+        let is_tunnel = message.status() == StatusCode::SWITCHING_PROTOCOLS
             || (method == Method::CONNECT && message.status().is_success());
-        if changes {
+        if is_tunnel {
             self.reader = Some(reader);
-            return Ok(message.map(|()| Received::empty()));
+            return Ok(message.map(|()| Http1Body::empty()));
         }
-        let (give, back) = oneshot::channel();
-        self.back = Some(back);
-        Ok(message.map(|()| Received::new(reader, framing, give)))
+        let (return_reader, returned_reader) = oneshot::channel();
+        self.returned_reader = Some(returned_reader);
+        Ok(message.map(|()| Http1Body::new(reader, framing, return_reader)))
     }
 
     /// Sends the rest of a request beside its response, and a while longer.
-    fn go_on<B>(&mut self, mut sending: Sending<B>)
+    fn send_in_background<B>(&mut self, mut sending: Http1Writer<B>)
     where
         B: Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Send,
     {
-        let (request, held) = (Arc::clone(&self.request), Arc::clone(&self.held));
-        let (answered, over) = oneshot::channel();
-        self.answered = Some(answered);
+        let (request, guard) = (Arc::clone(&self.request), Arc::clone(&self.guard));
+        let (response_done, over) = oneshot::channel();
+        self.response_done = Some(response_done);
         tokio::spawn(async move {
             let over = async {
                 if over.await.is_ok() {
@@ -186,11 +187,11 @@ impl Connection {
                 },
                 () = over => {}
             }
-            drop(held);
+            drop(guard);
         });
     }
 
-    fn begin<B: Body<Data = Bytes> + Unpin>(&self, request: Request<B>) -> Sending<B> {
+    fn begin<B: Body<Data = Bytes> + Unpin>(&self, request: Request<B>) -> Http1Writer<B> {
         let (mut head, body) = request.into_parts();
         let framing = framing(&mut head, &body);
         if head.headers.contains_key(TE) {
@@ -198,88 +199,88 @@ impl Connection {
             head.headers.append(CONNECTION, HeaderValue::from_static("te"));
         }
         let version = if head.version == Version::HTTP_10 { b" HTTP/1.0" } else { b" HTTP/1.1" };
-        let target = head.extensions.get::<super::Written>().map(|written| written.0.clone());
+        let target = head.extensions.get::<super::RawTarget>().map(|written| written.0.clone());
         let target = target.unwrap_or_else(|| head.uri.to_string().into());
         let mut text = BytesMut::with_capacity(512);
         let first = [head.method.as_str().as_bytes(), b" ", &target, version];
-        sending::head(&mut text, &first, &head.headers, framing);
-        Sending::new(Arc::clone(&self.tcp), text.freeze(), body, framing)
+        writer::write_head(&mut text, &first, &head.headers, framing);
+        Http1Writer::new(Arc::clone(&self.tcp), text.freeze(), body, framing)
     }
 }
 
 /// How the end of a request with `head` and `body` is told.
-fn framing(head: &mut request::Parts, body: &impl Body) -> Framing {
+fn framing(head: &mut request::Parts, body: &impl Body) -> BodyFraming {
     if body.is_end_stream() {
         head.headers.remove(TRANSFER_ENCODING);
         if matches!(head.method, Method::POST | Method::PUT | Method::PATCH) {
             // there are applications that ask for the length (RFC 9110 section 8.6), which HTTP/2 tells without a field
             head.headers.entry(CONTENT_LENGTH).or_insert(HeaderValue::from_static("0"));
         }
-        return Framing::Empty;
+        return BodyFraming::Empty;
     }
     if head.headers.contains_key(TRANSFER_ENCODING) {
         head.headers.remove(CONTENT_LENGTH);
-        return Framing::Chunked;
+        return BodyFraming::Chunked;
     }
     let length = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-    length.or_else(|| body.size_hint().exact()).map_or(Framing::Chunked, Framing::Length)
+    length.or_else(|| body.size_hint().exact()).map_or(BodyFraming::Chunked, BodyFraming::Length)
 }
 
 /// How much of a request was written when its response came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Sent {
+enum SendProgress {
     All,
-    Some,
+    Partial,
     /// The application takes no more.
     Failed,
 }
 
 /// Sends a request and waits for the response, which may come before all is sent.
 async fn exchange<B: Body<Data = Bytes> + Unpin>(
-    reader: &mut Reader,
-    (sending, request): (&mut Sending<B>, &Progress),
+    reader: &mut Http1Reader,
+    (sending, request): (&mut Http1Writer<B>, &RequestProgress),
     method: &Method,
-    early: &EarlyAnswers,
-) -> (Result<Head<Response<()>>, AppError>, Sent) {
-    let mut all = Sent::Some;
-    let mut answered = pin!(answered(reader, method, early));
+    interim: &InterimResponses,
+) -> (Result<Http1Head<Response<()>>, AppError>, SendProgress) {
+    let mut all = SendProgress::Partial;
+    let mut response = pin!(read_response(reader, method, interim));
     let mut sent = pin!(sending.finish());
     loop {
         tokio::select! {
             biased;
-            sent = &mut sent, if all == Sent::Some => match sent {
+            sent = &mut sent, if all == SendProgress::Partial => match sent {
                 Ok(()) => {
-                    all = Sent::All;
+                    all = SendProgress::All;
                     let _ = request.sent.set(());
                 }
                 // an application may answer and close the connection before it has read all
-                Err(Unsent::Connection) => all = Sent::Failed,
-                Err(Unsent::Body(_) | Unsent::Length) => return (Err(AppError::Request), Sent::Failed),
+                Err(Http1WriteError::Connection) => all = SendProgress::Failed,
+                Err(Http1WriteError::Body(_) | Http1WriteError::Length) => return (Err(AppError::RequestTruncated), SendProgress::Failed),
             },
-            answered = &mut answered => return (answered, all),
+            response = &mut response => return (response, all),
         }
     }
 }
 
 /// The response, after interim ones.
-async fn answered(
-    reader: &mut Reader,
+async fn read_response(
+    reader: &mut Http1Reader,
     method: &Method,
-    early: &EarlyAnswers,
-) -> Result<Head<Response<()>>, AppError> {
+    interim: &InterimResponses,
+) -> Result<Http1Head<Response<()>>, AppError> {
     loop {
         while let Some(head) = head::response(&mut reader.buffer, method)? {
             let status = head.message.status();
             if !status.is_informational() || status == StatusCode::SWITCHING_PROTOCOLS {
                 return Ok(head);
             }
-            early.hear(status, head.message.headers());
+            interim.push(status, head.message.headers());
         }
-        if reader.more().await? == 0 {
+        if reader.fill().await? == 0 {
             return Err(if reader.buffer.is_empty() {
                 io::Error::from(ErrorKind::UnexpectedEof).into()
             } else {
-                Invalid::Syntax("it ends within its header").into()
+                Http1ParseError::Syntax("it ends within its header").into()
             });
         }
     }
@@ -287,8 +288,8 @@ async fn answered(
 
 /// Whether the application had closed the connection before any of the request came, of which `written` bytes were: its last word acknowledged
 /// none of them.
-fn came_too_late(error: &AppError, tcp: &TcpStream, written: usize) -> bool {
-    matches!(error, AppError::One(error) if error.kind() == ErrorKind::UnexpectedEof)
+fn closed_before_request(error: &AppError, tcp: &TcpStream, written: usize) -> bool {
+    matches!(error, AppError::Http1(error) if error.kind() == ErrorKind::UnexpectedEof)
         && written > 0
         && unacknowledged::bytes(tcp) >= written
 }

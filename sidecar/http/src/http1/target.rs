@@ -6,15 +6,15 @@ use http::uri::PathAndQuery;
 use std::fmt::Write;
 
 /// `written`, a path with its query, as rules see it; `None` if it is none.
-pub(crate) fn readable(written: &[u8]) -> Option<PathAndQuery> {
-    if !written.starts_with(b"/") {
+pub(crate) fn normalize_target(raw: &[u8]) -> Option<PathAndQuery> {
+    if !raw.starts_with(b"/") {
         return None;
     }
-    let (path, query) = match written.iter().position(|byte| *byte == b'?') {
-        Some(at) => written.split_at(at),
-        None => (written, &[][..]),
+    let (path, query) = match raw.iter().position(|byte| *byte == b'?') {
+        Some(at) => raw.split_at(at),
+        None => (raw, &[][..]),
     };
-    let mut text = String::with_capacity(written.len() + 8);
+    let mut text = String::with_capacity(raw.len() + 8);
     path.iter().for_each(|byte| push(&mut text, *byte, b"\"#<>?`"));
     query
         .iter()
@@ -34,23 +34,23 @@ fn push(text: &mut String, byte: u8, encoded: &[u8]) {
 
 /// What an application gets for a request that was `written` so, and is for `seen` by now: a rule may have changed its path. `None` if that is
 /// what `seen` says.
-pub(crate) fn rewritten(written: &Bytes, seen: &PathAndQuery) -> Option<Bytes> {
-    let was = readable(written)?;
-    let written = if was == *seen {
-        written.clone()
-    } else if was.query() == seen.query() {
-        return with_path(written, seen);
+pub(crate) fn forwarded_target(raw: &Bytes, normalized: &PathAndQuery) -> Option<Bytes> {
+    let was = normalize_target(raw)?;
+    let raw = if was == *normalized {
+        raw.clone()
+    } else if was.query() == normalized.query() {
+        return with_path(raw, normalized);
     } else {
         return None;
     };
-    (seen.as_str().as_bytes() != &written[..]).then_some(written)
+    (normalized.as_str().as_bytes() != &raw[..]).then_some(raw)
 }
 
 /// The path of `seen` with the query of `written`; `None` if that is what `seen` says.
-pub(crate) fn with_path(written: &Bytes, seen: &PathAndQuery) -> Option<Bytes> {
-    let query = written.iter().position(|byte| *byte == b'?').unwrap_or(written.len());
-    let whole = [seen.path().as_bytes(), &written[query..]].concat();
-    (seen.as_str().as_bytes() != &whole[..]).then(|| whole.into())
+pub(crate) fn with_path(raw: &Bytes, normalized: &PathAndQuery) -> Option<Bytes> {
+    let query = raw.iter().position(|byte| *byte == b'?').unwrap_or(raw.len());
+    let whole = [normalized.path().as_bytes(), &raw[query..]].concat();
+    (normalized.as_str().as_bytes() != &whole[..]).then(|| whole.into())
 }
 
 #[cfg(test)]
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn rules_see_a_path_that_no_standard_allows() {
-        for (written, seen) in [
+        for (raw, normalized) in [
             ("/api/v1/query?query=up>0", Some("/api/v1/query?query=up%3E0")),
             ("/a<b>?c=\"d\"?e`", Some("/a%3Cb%3E?c=%22d%22?e%60")),
             ("/a|b{c}^\\?d|e{f}^\\", Some("/a|b{c}^\\?d|e{f}^\\")),
@@ -69,23 +69,23 @@ mod tests {
             ("*", None),
             ("a", None),
         ] {
-            let readable = readable(written.as_bytes());
-            assert_eq!(readable.as_ref().map(PathAndQuery::as_str), seen, "{written}");
+            let readable = normalize_target(raw.as_bytes());
+            assert_eq!(readable.as_ref().map(PathAndQuery::as_str), normalized, "{raw}");
         }
     }
 
     #[test]
     fn an_application_gets_what_was_written_unless_a_rule_changed_it() {
-        let written = Bytes::from_static(b"/a>b?c>d");
-        for (seen, expected) in [
+        let raw = Bytes::from_static(b"/a>b?c>d");
+        for (normalized, expected) in [
             ("/a%3Eb?c%3Ed", Some("/a>b?c>d")),
             ("/x?c%3Ed", Some("/x?c>d")),
             ("/a%3Eb", None),
             ("/a%3Eb?e", None),
         ] {
-            let got = rewritten(&written, &seen.parse().unwrap());
-            assert_eq!(got.as_deref(), expected.map(str::as_bytes), "{seen}");
+            let got = forwarded_target(&raw, &normalized.parse().unwrap());
+            assert_eq!(got.as_deref(), expected.map(str::as_bytes), "{normalized}");
         }
-        assert_eq!(rewritten(&"/a?b".into(), &"/a?b".parse().unwrap()), None);
+        assert_eq!(forwarded_target(&"/a?b".into(), &"/a?b".parse().unwrap()), None);
     }
 }

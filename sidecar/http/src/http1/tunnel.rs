@@ -1,7 +1,7 @@
 //! A connection that changed to another protocol, whose bytes are passed on as they are.
 
-use super::reader::Reader;
-use super::sending::write;
+use super::reader::Http1Reader;
+use super::writer::write;
 use bytes::Bytes;
 use socket2::SockRef;
 use std::io;
@@ -12,11 +12,11 @@ use tokio::sync::oneshot;
 
 /// A connection that changed to another protocol.
 #[derive(Debug)]
-pub struct Tunnel(Reader);
+pub struct Http1Tunnel(Http1Reader);
 
 /// Its reading half.
 #[derive(Debug)]
-pub struct TunnelReader(Reader);
+pub struct TunnelReader(Http1Reader);
 
 /// Its writing half.
 #[derive(Debug)]
@@ -24,10 +24,10 @@ pub struct TunnelWriter(Arc<TcpStream>);
 
 /// Resolves to the connection of a request once its application has read that it changes.
 #[derive(Debug)]
-pub struct Upgrade(pub(super) oneshot::Receiver<Tunnel>);
+pub struct PendingUpgrade(pub(super) oneshot::Receiver<Http1Tunnel>);
 
-impl Tunnel {
-    pub(super) fn new(reader: Reader) -> Self {
+impl Http1Tunnel {
+    pub(super) fn new(reader: Http1Reader) -> Self {
         Self(reader)
     }
 
@@ -45,7 +45,7 @@ impl TunnelReader {
     /// The connection failed.
     pub async fn read(&mut self) -> io::Result<Bytes> {
         if self.0.buffer.is_empty() {
-            self.0.more().await?;
+            self.0.fill().await?;
         }
         Ok(self.0.buffer.split().freeze())
     }
@@ -67,9 +67,9 @@ impl TunnelWriter {
     }
 }
 
-impl Upgrade {
+impl PendingUpgrade {
     /// The connection; `None` if it ended.
-    pub async fn wait(self) -> Option<Tunnel> {
+    pub async fn wait(self) -> Option<Http1Tunnel> {
         self.0.await.ok()
     }
 }

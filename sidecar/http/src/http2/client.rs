@@ -1,10 +1,10 @@
 //! Connections to an application that speaks HTTP/2: how many requests each may carry, and what becomes of them.
 
-use super::received::Received;
-use super::sending::{Sending, Unsent};
-use super::{CONNECTION_WINDOW, MAX_HEADERS, STREAM_WINDOW};
-use crate::application::{AppError, Unanswered};
-use crate::early::EarlyAnswers;
+use super::body::Http2Body;
+use super::writer::{Http2WriteError, Http2Writer};
+use super::{CONNECTION_WINDOW, MAX_HEADER_LIST_SIZE, STREAM_WINDOW};
+use crate::app_body::{AppError, SendRequestError};
+use crate::interim::InterimResponses;
 use bytes::Bytes;
 use h2::client::{Builder, ResponseFuture, SendRequest};
 use h2::{Reason, RecvStream};
@@ -20,18 +20,18 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// How many requests `h2` sends as long as the application has not said how many it allows: a number that no application can say.
-const UNKNOWN: usize = usize::MAX - 1;
+const UNKNOWN_STREAM_LIMIT: usize = usize::MAX - 1;
 /// How long a new connection waits for the application's settings before its first request is sent all the same.
-const SETTINGS: Duration = Duration::from_secs(1);
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// So many streams that were given up lately are remembered, since the application may still send something on them.
-const RESETS: usize = 1024;
+const MAX_RESET_STREAMS: usize = 1024;
 /// How often something may come on streams that are forgotten, before the connection ends for that.
-const LATE_FRAMES: usize = 1 << 16;
+const MAX_LATE_FRAMES: usize = 1 << 16;
 
 /// What is known of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum Http2ConnectionState {
     /// The application has not said anything.
     New,
     /// So many requests may be open at once.
@@ -43,8 +43,8 @@ enum State {
 }
 
 #[derive(Debug)]
-struct Load {
-    state: watch::Sender<State>,
+struct Http2Shared {
+    state: watch::Sender<Http2ConnectionState>,
     /// Requests that are not over.
     open: AtomicUsize,
     last_used: Mutex<Instant>,
@@ -52,14 +52,14 @@ struct Load {
 
 /// A connection to an application. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Connection {
+pub(crate) struct Http2Connection {
     sender: SendRequest<Bytes>,
-    load: Arc<Load>,
+    shared: Arc<Http2Shared>,
 }
 
 /// Why there is no connection.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ConnectError {
+pub(crate) enum Http2ConnectError {
     /// The application answers in another protocol.
     #[error("the application does not speak HTTP/2")]
     OtherProtocol,
@@ -73,59 +73,69 @@ pub(crate) enum ConnectError {
 
 /// Room for one request on a connection. It is free again when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Place(Connection);
+pub(crate) struct Http2StreamPermit(Http2Connection);
 
-impl Connection {
+impl Http2Connection {
     /// Speaks HTTP/2 on `tcp`; `held` is dropped when that ends.
-    pub(crate) async fn new(tcp: TcpStream, held: impl Send + 'static) -> Result<Self, ConnectError> {
+    pub(crate) async fn new(tcp: TcpStream, guard: impl Send + 'static) -> Result<Self, Http2ConnectError> {
         let mut builder = Builder::new();
         builder.initial_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
-        builder.max_header_list_size(MAX_HEADERS).initial_max_send_streams(UNKNOWN).enable_push(false);
-        builder.max_concurrent_reset_streams(RESETS).max_local_error_reset_streams(Some(LATE_FRAMES));
+        builder
+            .max_header_list_size(MAX_HEADER_LIST_SIZE)
+            .initial_max_send_streams(UNKNOWN_STREAM_LIMIT)
+            .enable_push(false);
+        builder
+            .max_concurrent_reset_streams(MAX_RESET_STREAMS)
+            .max_local_error_reset_streams(Some(MAX_LATE_FRAMES));
         let (sender, connection) = builder.handshake(tcp).await?;
-        let (state, mut told) = watch::channel(State::New);
-        let load = Load { state, open: AtomicUsize::new(0), last_used: Mutex::new(Instant::now()) };
-        let this = Self { sender, load: Arc::new(load) };
-        tokio::spawn(drive(connection, Arc::clone(&this.load), held));
-        let told = timeout(SETTINGS, told.wait_for(|state| *state != State::New)).await;
-        match told.map(|state| state.map_or(State::Closed, |state| *state)) {
-            Ok(State::OtherProtocol) => Err(ConnectError::OtherProtocol),
-            Ok(State::Closed) => Err(ConnectError::Closed),
-            Ok(State::New | State::Open(_)) | Err(_) => Ok(this),
+        let (state, mut update) = watch::channel(Http2ConnectionState::New);
+        let shared = Http2Shared { state, open: AtomicUsize::new(0), last_used: Mutex::new(Instant::now()) };
+        let this = Self { sender, shared: Arc::new(shared) };
+        tokio::spawn(drive(connection, Arc::clone(&this.shared), guard));
+        let update =
+            timeout(SETTINGS_TIMEOUT, update.wait_for(|state| *state != Http2ConnectionState::New)).await;
+        match update.map(|state| state.map_or(Http2ConnectionState::Closed, |state| *state)) {
+            Ok(Http2ConnectionState::OtherProtocol) => Err(Http2ConnectError::OtherProtocol),
+            Ok(Http2ConnectionState::Closed) => Err(Http2ConnectError::Closed),
+            Ok(Http2ConnectionState::New | Http2ConnectionState::Open(_)) | Err(_) => Ok(this),
         }
     }
 
     /// Room for one more request, if there is any.
-    pub(crate) fn place(&self) -> Option<Place> {
-        let allowed = match *self.load.state.borrow() {
-            State::New => 1,
-            State::Open(allowed) => allowed,
-            State::Closed | State::OtherProtocol => return None,
+    pub(crate) fn try_reserve(&self) -> Option<Http2StreamPermit> {
+        let allowed = match *self.shared.state.borrow() {
+            Http2ConnectionState::New => 1,
+            Http2ConnectionState::Open(allowed) => allowed,
+            Http2ConnectionState::Closed | Http2ConnectionState::OtherProtocol => return None,
         };
         let more = |open| (open < allowed).then_some(open + 1);
-        self.load.open.fetch_update(Relaxed, Relaxed, more).ok()?;
-        Some(Place(self.clone()))
+        self.shared.open.fetch_update(Relaxed, Relaxed, more).ok()?;
+        Some(Http2StreamPermit(self.clone()))
     }
 
     /// Whether it takes no other request.
     pub(crate) fn is_closed(&self) -> bool {
-        matches!(*self.load.state.borrow(), State::Closed | State::OtherProtocol)
+        matches!(
+            *self.shared.state.borrow(),
+            Http2ConnectionState::Closed | Http2ConnectionState::OtherProtocol
+        )
     }
 
     /// How long it has had no request.
-    pub(crate) fn idle(&self) -> Duration {
-        if self.load.open.load(Relaxed) > 0 {
+    pub(crate) fn idle_time(&self) -> Duration {
+        if self.shared.open.load(Relaxed) > 0 {
             return Duration::ZERO;
         }
-        self.load.last_used.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
+        self.shared.last_used.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
     }
 }
 
-impl Load {
+impl Http2Shared {
     /// The connection is in `now`, unless it is closed.
-    fn turns(&self, now: State) {
+    fn set_state(&self, now: Http2ConnectionState) {
         self.state.send_if_modified(|state| {
-            let changes = *state != now && !matches!(state, State::Closed | State::OtherProtocol);
+            let changes = *state != now
+                && !matches!(state, Http2ConnectionState::Closed | Http2ConnectionState::OtherProtocol);
             if changes {
                 *state = now;
             }
@@ -137,78 +147,84 @@ impl Load {
 /// Carries `connection` to its end, and tells what becomes of it.
 async fn drive(
     mut connection: h2::client::Connection<TcpStream, Bytes>,
-    load: Arc<Load>,
-    _held: impl Send + 'static,
+    shared: Arc<Http2Shared>,
+    _guard: impl Send + 'static,
 ) {
     let ended = poll_fn(|cx| {
         let polled = Pin::new(&mut connection).poll(cx);
         let allowed = connection.max_concurrent_send_streams();
-        if allowed != UNKNOWN {
-            load.turns(State::Open(allowed));
+        if allowed != UNKNOWN_STREAM_LIMIT {
+            shared.set_state(Http2ConnectionState::Open(allowed));
         }
         polled
     });
     // whoever waits for a response is told the error
     let ended = ended.await;
-    let nonsense = *load.state.borrow() == State::New && ended.is_err_and(|error| error.is_library());
-    load.turns(if nonsense { State::OtherProtocol } else { State::Closed });
+    let is_other_protocol =
+        *shared.state.borrow() == Http2ConnectionState::New && ended.is_err_and(|error| error.is_library());
+    shared.set_state(if is_other_protocol {
+        Http2ConnectionState::OtherProtocol
+    } else {
+        Http2ConnectionState::Closed
+    });
 }
 
-impl Drop for Place {
+impl Drop for Http2StreamPermit {
     fn drop(&mut self) {
-        let load = &self.0.load;
-        *load.last_used.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
-        load.open.fetch_sub(1, Relaxed);
+        let shared = &self.0.shared;
+        *shared.last_used.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        shared.open.fetch_sub(1, Relaxed);
     }
 }
 
-impl Place {
+impl Http2StreamPermit {
     /// Sends a request, and waits for the response. `early` is told of interim responses.
     pub(crate) async fn send<B>(
         self: &Arc<Self>,
         request: Request<B>,
-        early: &EarlyAnswers,
-    ) -> Result<Response<Received>, Unanswered<B>>
+        interim: &InterimResponses,
+    ) -> Result<Response<Http2Body>, SendRequestError<B>>
     where
         B: Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Send,
     {
         let (head, body) = request.into_parts();
         let ends = body.is_end_stream() && head.method != Method::CONNECT;
-        let unsent = |error: h2::Error, body| Unanswered { error: error.into(), unprocessed: Some(body) };
+        let unsent =
+            |error: h2::Error, body| SendRequestError { error: error.into(), unprocessed: Some(body) };
         let sent = self.0.sender.clone().ready().await;
         let sent = sent.and_then(|mut sender| sender.send_request(Request::from_parts(head, ()), ends));
         let (mut response, stream) = match sent {
             Ok(sent) => sent,
             Err(error) => {
                 if error.reason().is_some() || error.is_io() {
-                    self.0.load.turns(State::Closed);
+                    self.0.shared.set_state(Http2ConnectionState::Closed);
                 }
                 return Err(unsent(error, body));
             }
         };
-        let mut sending = Sending::new(body, stream);
-        let (answered, all) = exchange(&mut response, &mut sending, ends, early).await;
-        match answered {
+        let mut sending = Http2Writer::new(body, stream);
+        let (received, all) = exchange(&mut response, &mut sending, ends, interim).await;
+        match received {
             Ok(response) => {
                 if !all {
-                    let place = Arc::clone(self);
+                    let permit = Arc::clone(self);
                     tokio::spawn(async move {
-                        rest(sending).await;
-                        drop(place);
+                        send_remaining_body(sending).await;
+                        drop(permit);
                     });
                 }
-                let place = Some(Arc::clone(self));
+                let permit = Some(Arc::clone(self));
                 let (head, stream) = response.into_parts();
-                let body = Received::new(stream, &head.headers, place);
+                let body = Http2Body::new(stream, &head.headers, permit);
                 Ok(Response::from_parts(head, body))
             }
             Err(error) => {
                 let unprocessed = is_unprocessed(&error);
-                if matches!(&error, AppError::Two(error) if error.is_go_away()) {
-                    self.0.load.turns(State::Closed);
+                if matches!(&error, AppError::Http2(error) if error.is_go_away()) {
+                    self.0.shared.set_state(Http2ConnectionState::Closed);
                 }
-                Err(Unanswered { error, unprocessed: unprocessed.then_some(sending.body) })
+                Err(SendRequestError { error, unprocessed: unprocessed.then_some(sending.body) })
             }
         }
     }
@@ -217,21 +233,21 @@ impl Place {
 /// Sends a body and waits for the response, which may come before all is sent. Returns whether all was.
 async fn exchange<B: Body<Data = Bytes> + Unpin>(
     response: &mut ResponseFuture,
-    sending: &mut Sending<B>,
+    sending: &mut Http2Writer<B>,
     mut all: bool,
-    early: &EarlyAnswers,
+    interim: &InterimResponses,
 ) -> (Result<Response<RecvStream>, AppError>, bool) {
     let cut = {
-        let mut answered = pin!(answered(response, early));
+        let mut received = pin!(read_response(response, interim));
         let mut sent = pin!(sending.finish());
         loop {
             tokio::select! {
                 biased;
-                answered = &mut answered => return (answered.map_err(AppError::from), all),
+                received = &mut received => return (received.map_err(AppError::from), all),
                 sent = &mut sent, if !all => match sent {
                     // of a stream that was reset the response tells why, if there is none
-                    Ok(()) | Err(Unsent::Stream) => all = true,
-                    Err(Unsent::Body(_)) => break AppError::Request,
+                    Ok(()) | Err(Http2WriteError::Stream) => all = true,
+                    Err(Http2WriteError::Body(_)) => break AppError::RequestTruncated,
                 },
             }
         }
@@ -241,26 +257,26 @@ async fn exchange<B: Body<Data = Bytes> + Unpin>(
 }
 
 /// The response, after interim ones.
-async fn answered(
+async fn read_response(
     response: &mut ResponseFuture,
-    early: &EarlyAnswers,
+    early: &InterimResponses,
 ) -> Result<Response<RecvStream>, h2::Error> {
     while let Some(Ok(interim)) = poll_fn(|cx| response.poll_informational(cx)).await {
-        early.hear(interim.status(), interim.headers());
+        early.push(interim.status(), interim.headers());
     }
     response.await
 }
 
 /// Sends the rest of a body whose request is answered.
-async fn rest<B: Body<Data = Bytes> + Unpin>(mut sending: Sending<B>) {
-    if let Err(Unsent::Body(_)) = sending.finish().await {
+async fn send_remaining_body<B: Body<Data = Bytes> + Unpin>(mut sending: Http2Writer<B>) {
+    if let Err(Http2WriteError::Body(_)) = sending.finish().await {
         sending.stream.send_reset(Reason::CANCEL);
     }
 }
 
 /// Whether the application certainly did nothing with a request that failed so (RFC 9113 section 8.7).
 fn is_unprocessed(error: &AppError) -> bool {
-    let AppError::Two(error) = error else { return false };
+    let AppError::Http2(error) = error else { return false };
     let refused = error.is_reset() && error.reason() == Some(Reason::REFUSED_STREAM);
     error.is_remote() && (error.is_go_away() || refused)
 }

@@ -1,11 +1,11 @@
 //! Requests that an application makes over HTTP/2.
 
-use super::received::Received;
-use super::sending::{Sending, Unsent};
-use super::{CONNECTION_WINDOW, MAX_HEADERS, ResetCode, STREAM_WINDOW};
+use super::body::Http2Body;
+use super::writer::{Http2WriteError, Http2Writer};
+use super::{CONNECTION_WINDOW, MAX_HEADER_LIST_SIZE, ResetCode, STREAM_WINDOW};
 use crate::HEADER_TIMEOUT;
-use crate::early::MAX_EARLY;
 use crate::head::ResponseHead;
+use crate::interim::MAX_INTERIM;
 use bytes::Bytes;
 use h2::server::{Builder, SendResponse};
 use http::{Request, Response};
@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 /// How many requests an application may have open on one connection.
-const STREAMS: u32 = 1000;
+const MAX_CONCURRENT_STREAMS: u32 = 1000;
 
 /// In the extensions of a response: the stream is reset with this code in its place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,8 +29,8 @@ pub struct ResetStream(pub u32);
 /// The application broke the protocol, or the connection.
 pub async fn serve<F, B>(
     io: impl AsyncRead + AsyncWrite + Unpin,
-    last: impl Future<Output = ()>,
-    answer: impl Fn(Request<Received>, mpsc::Sender<ResponseHead>) -> F,
+    stop: impl Future<Output = ()>,
+    answer: impl Fn(Request<Http2Body>, mpsc::Sender<ResponseHead>) -> F,
 ) -> Result<(), h2::Error>
 where
     F: Future<Output = Response<B>> + Send + 'static,
@@ -39,21 +39,21 @@ where
 {
     let mut builder = Builder::new();
     builder.initial_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
-    builder.max_header_list_size(MAX_HEADERS).max_concurrent_streams(STREAMS);
-    let (mut last, mut ends) = (pin!(last), false);
-    let begun = tokio::select! {
+    builder.max_header_list_size(MAX_HEADER_LIST_SIZE).max_concurrent_streams(MAX_CONCURRENT_STREAMS);
+    let (mut stop, mut ends) = (pin!(stop), false);
+    let handshake = tokio::select! {
         biased;
-        begun = timeout(HEADER_TIMEOUT, builder.handshake(io)) => begun,
-        () = &mut last => return Ok(()),
+        handshake = timeout(HEADER_TIMEOUT, builder.handshake(io)) => handshake,
+        () = &mut stop => return Ok(()),
     };
-    let Ok(connection) = begun else { return Ok(()) };
+    let Ok(connection) = handshake else { return Ok(()) };
     let mut connection = connection?;
     loop {
         let accepted = tokio::select! {
             // what has come is read before the connection is told to end, which would lose a first request
             biased;
             accepted = connection.accept() => accepted,
-            () = &mut last, if !ends => {
+            () = &mut stop, if !ends => {
                 ends = true;
                 connection.graceful_shutdown();
                 continue;
@@ -62,9 +62,9 @@ where
         let Some(accepted) = accepted else { return Ok(()) };
         let (request, response) = accepted?;
         let (head, stream) = request.into_parts();
-        let body = Received::new(stream, &head.headers, None);
-        let (interim, told) = mpsc::channel(MAX_EARLY);
-        tokio::spawn(respond(response, told, answer(Request::from_parts(head, body), interim)));
+        let body = Http2Body::new(stream, &head.headers, None);
+        let (interim, interim_rx) = mpsc::channel(MAX_INTERIM);
+        tokio::spawn(respond(response, interim_rx, answer(Request::from_parts(head, body), interim)));
     }
 }
 
@@ -72,22 +72,22 @@ where
 async fn respond<B>(
     mut stream: SendResponse<Bytes>,
     mut interim: mpsc::Receiver<ResponseHead>,
-    answer: impl Future<Output = Response<B>>,
+    handler: impl Future<Output = Response<B>>,
 ) where
     B: Body<Data = Bytes> + Unpin,
     B::Error: ResetCode,
 {
-    let mut answer = pin!(answer);
+    let mut handler = pin!(handler);
     let response = loop {
         tokio::select! {
             biased;
-            Some(head) = interim.recv() => tell(&mut stream, head),
-            response = &mut answer => break response,
+            Some(head) = interim.recv() => send_interim(&mut stream, head),
+            response = &mut handler => break response,
             _ = poll_fn(|cx| stream.poll_reset(cx)) => return,
         }
     };
     while let Ok(head) = interim.try_recv() {
-        tell(&mut stream, head);
+        send_interim(&mut stream, head);
     }
     if let Some(ResetStream(code)) = response.extensions().get() {
         return stream.send_reset((*code).into());
@@ -99,14 +99,14 @@ async fn respond<B>(
         return stream.send_reset(h2::Reason::INTERNAL_ERROR);
     };
     if !ends {
-        let mut sending = Sending::new(body, sending);
-        if let Err(Unsent::Body(error)) = sending.finish().await {
+        let mut sending = Http2Writer::new(body, sending);
+        if let Err(Http2WriteError::Body(error)) = sending.finish().await {
             sending.stream.send_reset(error.reset_code().into());
         }
     }
 }
 
-fn tell(stream: &mut SendResponse<Bytes>, head: ResponseHead) {
+fn send_interim(stream: &mut SendResponse<Bytes>, head: ResponseHead) {
     // it fails only if the application has left, which the response finds out
     let _ = stream.send_informational(head.into_interim());
 }

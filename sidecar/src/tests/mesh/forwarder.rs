@@ -2,8 +2,8 @@
 
 use super::{Cluster, PROBE_SECRET, tag};
 use causeway_model::{ClusterId, ServiceHandle, WorkloadId};
-use causeway_wire::packet::{Datagram, Header};
-use causeway_wire::probe::{Answer, PROBE_LEN, Probe, ResponderState, verify, workload_key};
+use causeway_wire::packet::{DatagramKind, PacketHeader};
+use causeway_wire::probe::{PROBE_LEN, Probe, ProbeReply, ResponderState, verify, workload_key};
 use causeway_wire::{Cid, CidKeys, CidKind};
 use std::collections::HashMap;
 use std::net::{SocketAddr, UdpSocket};
@@ -44,16 +44,16 @@ impl Forwarder {
             while !stopped.load(Ordering::Relaxed) {
                 let Ok((length, from)) = socket.recv_from(&mut buffer) else { continue };
                 let mut tables = shared.lock().unwrap();
-                let (bytes, to) = match Datagram::classify(buffer[0]) {
-                    Datagram::Probe => match tables.answer(&buffer[..length], from) {
+                let (bytes, to) = match DatagramKind::classify(buffer[0]) {
+                    DatagramKind::Probe => match tables.answer(&buffer[..length], from) {
                         Some(answer) => (answer.to_vec(), from),
                         None => continue,
                     },
-                    Datagram::Quic => match tables.route(&buffer[..length], from) {
+                    DatagramKind::Quic => match tables.route(&buffer[..length], from) {
                         Some(to) => (buffer[..length].to_vec(), to),
                         None => continue,
                     },
-                    Datagram::Envelope => continue,
+                    DatagramKind::Envelope => continue,
                 };
                 drop(tables);
                 let _ = socket.send_to(&bytes, to);
@@ -96,14 +96,14 @@ impl Tables {
         self.tags.insert(tag(WorkloadId(probe.sender)), WorkloadId(probe.sender));
         let (scope, seq) = (probe.scope, probe.seq);
         let state = ResponderState::Ready;
-        Some(Answer { scope, state, interval_ms: 0, responder: 1, seq, cookie: [1; 16] }.encode(&key))
+        Some(ProbeReply { scope, state, interval_ms: 0, responder: 1, seq, cookie: [1; 16] }.encode(&key))
     }
 
     fn route(&self, bytes: &[u8], from: SocketAddr) -> Option<SocketAddr> {
         if self.cut {
             return None;
         }
-        let cid: Cid = Header::parse(bytes).ok()?.dcid;
+        let cid: Cid = PacketHeader::parse(bytes).ok()?.dcid;
         let cluster = cid.cluster()?;
         let inside = |away: &ClusterId| {
             cluster == *away || self.addrs.iter().any(|((of, _), addr)| of == away && *addr == from)
@@ -112,7 +112,7 @@ impl Tables {
             return None;
         }
         let instance = match cid.kind()? {
-            CidKind::Workload => self.clusters.get(&cluster)?.open(&cid)?,
+            CidKind::Workload => self.clusters.get(&cluster)?.decode(&cid)?,
             CidKind::Endpoint => *self.tags.get(&cid.tag()?)?,
             CidKind::Service => *self.handles.get(&cid.handle()?)?,
             CidKind::Gateway => return None,

@@ -5,7 +5,7 @@ use crate::figures::Figures;
 use crate::services::{all, encoded, exporter, facts, summary};
 use crate::times::millis;
 use crate::{memory, process};
-use causeway_federation::{DigestVerdict, Exporter, ImportRules, PeerImports};
+use causeway_federation::{DigestAction, Exporter, ImportRules, PeerImports};
 use causeway_model::NodeId;
 use causeway_wire::codec::{FrameDecoder, Message};
 use causeway_wire::link::LinkMessage;
@@ -82,7 +82,7 @@ fn take(imports: &mut PeerImports, now: Instant, node: NodeId, message: LinkMess
             assert_eq!(imports.handle_exports(now, node, exports).unwrap().refused_count, 0);
         }
         LinkMessage::Digest(digest) => {
-            assert_eq!(imports.handle_digest(now, node, &digest, true).verdict, DigestVerdict::InStep);
+            assert_eq!(imports.handle_digest(now, node, &digest, true).action, DigestAction::InSync);
         }
         other => panic!("{other:?}"),
     }

@@ -7,7 +7,7 @@ use crate::peer::{Counts, Peer};
 use crate::{process, services};
 use causeway_test_chaos::{Admin, Answer};
 use causeway_test_mesh::{Cluster, Mesh, wait_until};
-use causeway_wire::token::LinkToken;
+use causeway_wire::join_token::LinkToken;
 use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -12,8 +12,8 @@ use causeway_model::{
 use causeway_transport::{
     BootstrapEndpoint, Connection, FrameReader, FrameWriter, TransportSettings, exporter,
 };
+use causeway_wire::join_token::{EXPORTER_LABEL, LinkToken, PairSide, pair_proof};
 use causeway_wire::link::{Endpoints, Introduction, LinkHello, LinkMessage, Pair, UseServices};
-use causeway_wire::token::{EXPORTER_LABEL, LinkToken, PairSide, pair_proof};
 use causeway_wire::view::{BundleView, EndpointView, MAX_ENDPOINTS, VersionInfo};
 use causeway_wire::{Cid, alpn};
 use std::net::{Ipv4Addr, SocketAddr};

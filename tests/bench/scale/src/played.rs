@@ -6,10 +6,10 @@ use causeway_identity::{BundleStore, KeyPair, ServerRule, Svid, SvidSource, Trus
 use causeway_model::{ClusterId, Health, NodeId, ServiceName, TrustDomain, WorkloadId};
 use causeway_transport::{BootstrapEndpoint, Connection, FrameReader, FrameWriter, exporter};
 use causeway_wire::alpn;
-use causeway_wire::ctl::{
+use causeway_wire::control::{
     Attach, Attached, Hello, Join, Register, ReportHealth, ServedService, Subscribe, ToGateway, ToSidecar,
 };
-use causeway_wire::token::{EXPORTER_LABEL, JoinToken, join_proof};
+use causeway_wire::join_token::{EXPORTER_LABEL, JoinToken, join_proof};
 use causeway_wire::view::{ServiceView, VersionInfo};
 use std::net::SocketAddr;
 use std::sync::Arc;

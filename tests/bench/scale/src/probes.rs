@@ -1,7 +1,7 @@
 //! The probes of many played sidecars: each from a socket of its own, as often as its gateway lets it.
 
 use causeway_model::{ClusterId, WorkloadId};
-use causeway_wire::probe::{Answer, PROBE_LEN, Probe, ProbeScope};
+use causeway_wire::probe::{PROBE_LEN, Probe, ProbeReply, ProbeScope};
 use causeway_wire::view::ProbeSecret;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
@@ -68,7 +68,7 @@ impl Prober {
         let mut interval = INTERVAL;
         let mut bytes = [0; PROBE_LEN];
         while let Ok(PROBE_LEN) = self.socket.recv(&mut bytes) {
-            if let Some(answer) = Answer::decode(&bytes) {
+            if let Some(answer) = ProbeReply::decode(&bytes) {
                 self.cookie = answer.cookie;
                 interval = interval.max(Duration::from_millis(answer.interval_ms.into()));
             }
@@ -84,7 +84,7 @@ impl Prober {
             seq: self.seq,
             cookie: self.cookie,
             in_use: false,
-            deaf: false,
+            replies_lost: false,
         };
         // a probe that is lost is followed by another one
         let _ = self.socket.send(&probe.encode(&self.of.secret.key));

@@ -58,7 +58,7 @@ pub(crate) fn all(cluster: u32, services: u64) -> BTreeMap<ServiceHandle, Export
 /// What a cluster's gateways tell.
 pub(crate) fn exporter(cluster: u32, services: u64) -> Exporter {
     let mut exporter = Exporter::new(Epoch(1));
-    assert!(exporter.set_exports(all(cluster, services)).left_out.is_empty());
+    assert!(exporter.set_exports(all(cluster, services)).skipped.is_empty());
     exporter
 }
 

@@ -9,7 +9,7 @@ use causeway_model::{Health, ServiceName};
 use causeway_test_chaos::{Admin, Answer};
 use causeway_test_mesh::{Mesh, wait_until};
 use causeway_transport::{BootstrapEndpoint, TransportSettings};
-use causeway_wire::token::JoinToken;
+use causeway_wire::join_token::JoinToken;
 use causeway_wire::view::ServiceView;
 use serde_json::json;
 use std::collections::BTreeSet;

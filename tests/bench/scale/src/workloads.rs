@@ -4,7 +4,9 @@ use crate::args::Args;
 use crate::figures::Figures;
 use crate::{memory, process};
 use causeway_model::{Health, Locality, NodeId, PortSet, Protocol, ServicePort, WorkloadId};
-use causeway_presence::{Incarnation, Message, Presence, PresenceConfig, Row, RowChange, ServedService};
+use causeway_presence::{
+    Incarnation, PresenceConfig, PresenceMessage, PresenceTracker, RowChange, WorkloadRow, WorkloadService,
+};
 use causeway_wire::codec::{from_slice, to_vec};
 use std::time::{Duration, Instant};
 
@@ -12,15 +14,15 @@ const OWNER: NodeId = NodeId(1);
 const OTHER: NodeId = NodeId(2);
 
 /// A row whose names are its own, as decoding makes it. Ids are random, so they come in no order.
-fn row(number: u64, weight: u16) -> Row {
+fn row(number: u64, weight: u16) -> WorkloadRow {
     let port = ServicePort { port: 80, protocol: Protocol::Http };
-    let served = ServedService {
+    let served = WorkloadService {
         name: format!("payments.shop{}", number % 100).parse().unwrap(),
         ports: PortSet::try_from(vec![port]).unwrap(),
         health: Health::Healthy,
     };
     let id = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    Row {
+    WorkloadRow {
         workload: WorkloadId(id ^ (id >> 29)),
         identity: format!("spiffe://iad.mesh/ns/shop{}/sa/payments", number % 100).parse().unwrap(),
         services: vec![served],
@@ -38,8 +40,8 @@ fn row(number: u64, weight: u16) -> Row {
 /// Two gateways and the wire between them.
 struct Pair {
     now: Instant,
-    owner: Presence,
-    other: Presence,
+    owner: PresenceTracker,
+    other: PresenceTracker,
     bytes: usize,
     messages: u64,
 }
@@ -49,7 +51,7 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
     let now = Instant::now();
     // the sidecars of this test do not probe
     let config = || PresenceConfig { lease: Duration::from_secs(86_400), ..PresenceConfig::default() };
-    let core = |node| Presence::new(node, Incarnation(1), config(), now);
+    let core = |node| PresenceTracker::new(node, Incarnation(1), config(), now);
     let mut pair = Pair { now, owner: core(OWNER), other: core(OTHER), bytes: 0, messages: 0 };
     let (count, of) = (args.workloads as f64, args.workloads);
     let before = memory::in_use();
@@ -97,12 +99,17 @@ fn repair(pair: &mut Pair, args: &Args, figures: &mut Figures) {
     pair.owner.handle_attach(pair.now, row(1, 7)).unwrap();
     pair.now += PresenceConfig::default().delta_interval;
     pair.owner.handle_timeout(pair.now);
-    let Some(Message::Deltas { incarnation, from, to, changes }) = pair.owner.poll_transmit_to(OTHER) else {
+    let Some(PresenceMessage::Deltas { incarnation, from, to, changes }) = pair.owner.poll_transmit_to(OTHER)
+    else {
         panic!("a change is told");
     };
     let wrong = RowChange::Gone { workload: row(2, 0).workload, seq: changes[0].seq() };
     pair.other
-        .handle_message(pair.now, OWNER, Message::Deltas { incarnation, from, to, changes: vec![wrong] })
+        .handle_message(
+            pair.now,
+            OWNER,
+            PresenceMessage::Deltas { incarnation, from, to, changes: vec![wrong] },
+        )
         .unwrap();
     assert_eq!(pair.other.workload_count() as u64, of - 1);
     (pair.bytes, pair.messages) = (0, 0);
@@ -151,7 +158,7 @@ impl Pair {
         }
     }
 
-    fn carry(&mut self, message: &Message) -> Message {
+    fn carry(&mut self, message: &PresenceMessage) -> PresenceMessage {
         let bytes = to_vec(message).unwrap();
         self.bytes += bytes.len();
         self.messages += 1;

@@ -2,7 +2,7 @@
 
 use crate::traffic::{echo, echoes, echoing};
 use causeway_test_mesh::{Mesh, SOON, Service, get, loopback, wait_until, within};
-use causeway_wire::token::LinkToken;
+use causeway_wire::join_token::LinkToken;
 use std::io::Read;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 

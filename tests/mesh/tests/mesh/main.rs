@@ -18,7 +18,7 @@ mod breaking;
 mod callers;
 mod calls;
 mod checks;
-#[path = "../../../../gateway/src/control/tests/clouds.rs"]
+#[path = "../../../../gateway/src/sessions/tests/clouds.rs"]
 mod clouds;
 mod damage;
 mod declared;
@@ -38,7 +38,7 @@ mod idle;
 mod installation;
 mod instances;
 mod istio;
-#[path = "../../../../gateway/src/control/tests/kubernetes.rs"]
+#[path = "../../../../gateway/src/sessions/tests/kubernetes.rs"]
 mod kubernetes;
 mod links;
 mod localities;

@@ -1,16 +1,18 @@
 //! A member that does not keep to the rules: it has an identity and keys of its own, and asks for what it may not have.
 
-use causeway_client::{ClientConfig, Control, ControlConfig, Credential, Joined, bootstrap};
+use causeway_control::{
+    ControlClient, ControlConfig, JoinCredential, JoinedSidecar, WorkloadConfig, bootstrap,
+};
 use causeway_identity::{ServerRule, SvidSource, client_config};
 use causeway_model::{ClusterId, NodeId, Protocol, ServiceHandle, WorkloadId};
 use causeway_runtime::Tasks;
 use causeway_test_mesh::{Cluster, Gateway, Mesh, SOON, Service, Stolen, loopback, wait_until};
 use causeway_transport::{
-    Connection, ConnectionKind, Destination, FrameReader, FrameWriter, Overlay, OverlayEndpoint,
+    Connection, ConnectionKind, FrameReader, FrameWriter, Overlay, OverlayDestination, OverlayEndpoint,
     TransportSettings, close_reason,
 };
 use causeway_wire::data::{DataHello, DataMessage, StreamAnswer, StreamHeader};
-use causeway_wire::probe::{Answer, PROBE_LEN, Probe, ProbeScope, verify};
+use causeway_wire::probe::{PROBE_LEN, Probe, ProbeReply, ProbeScope, verify};
 use causeway_wire::view::{Offer, VersionInfo};
 use causeway_wire::{Cid, CidKey, CloseCode, alpn};
 use std::net::{SocketAddr, UdpSocket};
@@ -19,17 +21,17 @@ use tokio::time::timeout;
 
 /// A member of a cluster without a sidecar.
 struct Member {
-    control: Control,
+    control: ControlClient,
     endpoint: OverlayEndpoint,
     tasks: Tasks,
 }
 
-async fn enrol(mesh: &Mesh, cluster: &Cluster, account: &str) -> Joined {
+async fn enrol(mesh: &Mesh, cluster: &Cluster, account: &str) -> JoinedSidecar {
     let token = mesh.ok(&["token", "create", "--account", account, "--context", cluster.name()]);
-    let config = ClientConfig {
-        credential: Some(Credential::Token(token.parse().unwrap())),
+    let config = WorkloadConfig {
+        credential: Some(JoinCredential::Token(token.parse().unwrap())),
         weight: 1,
-        ..ClientConfig::default()
+        ..WorkloadConfig::default()
     };
     let settings = TransportSettings::default();
     let joining = bootstrap(config, loopback().into(), &settings);
@@ -43,7 +45,8 @@ impl Member {
         let overlay = Overlay::bind((loopback(), 0).into(), &settings).unwrap();
         let endpoint = OverlayEndpoint::new(&overlay, None, &settings).unwrap();
         tokio::spawn(overlay.run_prober(tasks.token()));
-        let control = Control::start(joined, endpoint.clone(), &overlay, ControlConfig::default(), &tasks);
+        let control =
+            ControlClient::start(joined, endpoint.clone(), &overlay, ControlConfig::default(), &tasks);
         Self { control, endpoint, tasks }
     }
 
@@ -68,7 +71,7 @@ impl Member {
     async fn connect(&self, offer: &Offer, svid: &SvidSource) -> Connection {
         let rule = ServerRule::OneOf(offer.identities.clone().into());
         let tls = client_config(rule, &self.control.bundles(), Some(svid), alpn::DATA).unwrap();
-        let destination = Destination::Workload(offer.endpoints[0].cid);
+        let destination = OverlayDestination::Workload(offer.endpoints[0].cid);
         let connecting = self.endpoint.connect(destination, tls, "peer", ConnectionKind::Data).unwrap();
         timeout(SOON, connecting).await.unwrap().unwrap()
     }
@@ -168,7 +171,7 @@ struct Rogue {
 
 impl Rogue {
     /// Probes until the gateway has seen its cookie come back.
-    fn admitted(joined: &Joined, gateway: &Gateway) -> Self {
+    fn admitted(joined: &JoinedSidecar, gateway: &Gateway) -> Self {
         let attached = joined.attached();
         let socket = UdpSocket::bind((loopback(), 0)).unwrap();
         socket.set_read_timeout(Some(SOON)).unwrap();
@@ -183,13 +186,13 @@ impl Rogue {
                 seq,
                 cookie,
                 in_use: true,
-                deaf: false,
+                replies_lost: false,
             };
             socket.send_to(&probe.encode(&secret.key), gateway.overlay()).unwrap();
             let mut answer = [0; PROBE_LEN];
             assert_eq!(socket.recv(&mut answer).unwrap(), PROBE_LEN);
             assert!(verify(&answer, &secret.key), "the gateway's answer is signed");
-            cookie = Answer::decode(&answer).unwrap().cookie;
+            cookie = ProbeReply::decode(&answer).unwrap().cookie;
         }
         let newest = attached.cid_keys.iter().max_by_key(|key| key.epoch).unwrap();
         let key = CidKey::new(newest.epoch, newest.key);
@@ -207,7 +210,7 @@ impl Rogue {
     }
 
     fn own(&self, nonce: u64) -> Cid {
-        self.key.mint(self.cluster, self.workload, nonce)
+        self.key.encode(self.cluster, self.workload, nonce)
     }
 }
 
@@ -232,7 +235,7 @@ fn forged_ids_and_probes_are_dropped_and_counted_by_reason() {
     let joined = runtime().block_on(enrol(&mesh, &iad, "rogue"));
     let rogue = Rogue::admitted(&joined, gateway);
     let (cluster, key) = (rogue.cluster, rogue.key.clone());
-    let victims = |nonce| key.mint(cluster, WorkloadId(target), nonce);
+    let victims = |nonce| key.encode(cluster, WorkloadId(target), nonce);
 
     // it speaks as somebody else
     counted(gateway, "foreign-source-id", || rogue.initial(victims(1), victims(2)));
@@ -242,7 +245,7 @@ fn forged_ids_and_probes_are_dropped_and_counted_by_reason() {
     });
     // it speaks to nobody
     counted(gateway, "unknown-workload", || {
-        rogue.initial(rogue.key.mint(cluster, WorkloadId(!target), 1), rogue.own(2))
+        rogue.initial(rogue.key.encode(cluster, WorkloadId(!target), 1), rogue.own(2))
     });
     counted(gateway, "unknown-service", || {
         rogue.initial(Cid::service(cluster, ServiceHandle(1), 1), rogue.own(2))
@@ -270,7 +273,7 @@ fn forged_ids_and_probes_are_dropped_and_counted_by_reason() {
                 seq: 1,
                 cookie: [7; 16],
                 in_use: true,
-                deaf: false,
+                replies_lost: false,
             };
             let forged = probe.encode(&[9; 32]);
             counted(gateway, "bad-probe", || {

@@ -3,7 +3,7 @@
 use causeway_test_mesh::{Intruder, Mesh, Stolen};
 use causeway_transport::{Connection, FrameReader, FrameWriter, close_reason, close_reason_text};
 use causeway_wire::alpn;
-use causeway_wire::peer::{Call, Method, PeerMessage};
+use causeway_wire::peer::{Call, PeerMessage, RegistryMethod};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -67,7 +67,7 @@ fn a_wrong_role_is_refused_on_every_protocol() {
 }
 
 /// What a gateway says to a call, or the reason of its refusal.
-async fn call(connection: &Connection, method: Method) -> Result<PeerMessage, String> {
+async fn call(connection: &Connection, method: RegistryMethod) -> Result<PeerMessage, String> {
     let (send, recv) = connection.open_bi().await.unwrap();
     let mut writer = FrameWriter::new(send);
     // one byte that no call's argument begins with: what is not refused for the role is refused for the argument
@@ -93,12 +93,24 @@ fn a_forwarder_has_no_say_in_the_registry_and_serves_no_sidecar() {
         let intruder = Intruder::new();
         let addr = iad.gateways[0].overlay();
         let connection = intruder.dial(addr, &gateway, Some(&forwarder.svid), alpn::RAFT).await.unwrap();
-        for method in [Method::Append, Method::Vote, Method::Snapshot, Method::Propose, Method::AddLearner] {
+        for method in [
+            RegistryMethod::Append,
+            RegistryMethod::Vote,
+            RegistryMethod::Snapshot,
+            RegistryMethod::Propose,
+            RegistryMethod::AddLearner,
+        ] {
             assert_eq!(call(&connection, method).await.unwrap_err(), "wrong-role", "{method:?}");
         }
         // the same calls of a gateway fail by their argument only
         let connection = intruder.dial(addr, &gateway, Some(&gateway.svid), alpn::RAFT).await.unwrap();
-        for method in [Method::Append, Method::Vote, Method::Snapshot, Method::Propose, Method::AddLearner] {
+        for method in [
+            RegistryMethod::Append,
+            RegistryMethod::Vote,
+            RegistryMethod::Snapshot,
+            RegistryMethod::Propose,
+            RegistryMethod::AddLearner,
+        ] {
             assert_ne!(call(&connection, method).await.unwrap_err(), "wrong-role", "{method:?}");
         }
         // who expects a gateway does not take a forwarder for one

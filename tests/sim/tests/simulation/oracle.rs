@@ -4,7 +4,7 @@
 
 use crate::invariants::acknowledged::Intent;
 use crate::invariants::{Verdict, acknowledged, replicas};
-use causeway_catalog::{Applied, Catalog, Command, CommandBody};
+use causeway_catalog::{AppliedCommand, Catalog, Command, CommandBody};
 use causeway_model::Revision;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(crate) struct Write {
 pub(crate) struct History {
     /// A catalog beside those of the replicas, which every revision is applied to once.
     pub(crate) reference: Catalog,
-    pub(crate) applied: BTreeMap<Revision, (Arc<Command>, Applied)>,
+    pub(crate) applied: BTreeMap<Revision, (Arc<Command>, AppliedCommand)>,
     /// Up to where the log is known, blank entries included.
     pub(crate) known: Revision,
     pub(crate) acknowledged: BTreeMap<Revision, WriteId>,
@@ -64,7 +64,7 @@ impl Oracle {
         &mut self,
         cluster: usize,
         revision: Revision,
-        entry: Option<(&Arc<Command>, &Applied)>,
+        entry: Option<(&Arc<Command>, &AppliedCommand)>,
     ) -> Verdict {
         let history = &mut self.clusters[cluster];
         let by = entry.map(|(command, _)| command.by.as_str());

@@ -25,7 +25,7 @@ use crate::invariants::{self, Verdict, Violation};
 use crate::oracle::{Oracle, WriteId};
 use crate::rng::Rng;
 use crate::sabotage::Sabotage;
-use causeway_catalog::{Applied, Refusal};
+use causeway_catalog::{AppliedCommand, Refusal};
 use causeway_model::{ClusterFacts, Revision, WorkloadId};
 use conns::Conn;
 use net::Net;
@@ -220,7 +220,7 @@ impl World {
         (self.seen.clone(), self.sequence, revisions)
     }
 
-    fn answer(&mut self, from: Addr, write: WriteId, revision: Revision, applied: &Applied) {
+    fn answer(&mut self, from: Addr, write: WriteId, revision: Revision, applied: &AppliedCommand) {
         let refused = applied.outcome.as_ref().err().cloned();
         let delay = self.rng.ms(1, 5);
         self.trace(|| format!("gateway {from} answers write {write} at {revision}: {refused:?}"));

@@ -1,12 +1,12 @@
 //! The schema of access policies: the types are the model's, which knows no schemas.
 
-use super::AccessSpec;
-use causeway_model::{AccessPolicy, AccessRule, Conditions, TokenIssuer};
+use super::AccessPolicySpec;
+use causeway_model::{AccessConditions, AccessPolicy, AccessRule, TokenIssuer};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Value, json};
 use std::borrow::Cow;
 
-impl JsonSchema for AccessSpec {
+impl JsonSchema for AccessPolicySpec {
     fn schema_name() -> Cow<'static, str> {
         "access policy".into()
     }
@@ -47,11 +47,11 @@ fn text(title: &str, description: &str) -> Value {
 }
 
 /// A mapping of which every field may be left out, but not all.
-fn some_of(properties: &Value) -> Value {
+fn non_empty_object(properties: &Value) -> Value {
     json!({ "type": "object", "minProperties": 1, "additionalProperties": false, "properties": properties })
 }
 
-fn any_of(items: &Value, description: &str) -> Value {
+fn match_list(items: &Value, description: &str) -> Value {
     json!({ "type": "array", "items": items, "minItems": 1, "maxItems": AccessRule::MAX_ENTRIES, "description": description })
 }
 
@@ -91,18 +91,18 @@ fn rule() -> Value {
         "additionalProperties": false,
         "properties": {
             "action": { "enum": ["allow", "deny"], "description": "What becomes of those that it matches." },
-            "from": any_of(&caller(), "The callers, any of which matches; everybody when it is left out."),
-            "to": any_of(&operation(), "The operations, any of which matches; all when it is left out."),
-            "when": some_of(&json!({
-                "claims": named("Claims of the end user's token, if jwt has its issuer, each with the values of which it must have one; * is any. One inside of another: realm_access[roles]."),
-                "headers": named("Header fields of the request, each with the values of which it must have one; * is any."),
+            "from": match_list(&caller(), "The callers, any of which matches; everybody when it is left out."),
+            "to": match_list(&operation(), "The operations, any of which matches; all when it is left out."),
+            "when": non_empty_object(&json!({
+                "claims": values_by_name("Claims of the end user's token, if jwt has its issuer, each with the values of which it must have one; * is any. One inside of another: realm_access[roles]."),
+                "headers": values_by_name("Header fields of the request, each with the values of which it must have one; * is any."),
             })),
         },
     })
 }
 
 fn caller() -> Value {
-    some_of(&json!({
+    non_empty_object(&json!({
         "spiffeId": text("SPIFFE ID", "The identity; with /* at its end all below it."),
         "trustDomain": text("trust domain", "The trust domain; one * stands for any letters."),
         "cluster": text("cluster", "The cluster; one * stands for any letters."),
@@ -114,22 +114,22 @@ fn caller() -> Value {
 fn operation() -> Value {
     let port = json!({ "type": ["integer", "string"], "title": "port" });
     let item = |title: &str| json!({ "type": "string", "title": title });
-    some_of(&json!({
-        "ports": any_of(&port, "Ports of the service: 80, or 53/udp for datagrams."),
-        "hosts": any_of(&item("host"), "Hosts that an HTTP request names; *.DOMAIN is every one below it."),
-        "methods": any_of(&item("method"), "HTTP methods, in capitals."),
-        "paths": any_of(&item("path"), "Paths of HTTP requests; /orders/* is all below /orders/."),
-        "grpc": any_of(&item("gRPC method"), "Methods of gRPC: package.Service/Method, or package.Service/*."),
+    non_empty_object(&json!({
+        "ports": match_list(&port, "Ports of the service: 80, or 53/udp for datagrams."),
+        "hosts": match_list(&item("host"), "Hosts that an HTTP request names; *.DOMAIN is every one below it."),
+        "methods": match_list(&item("method"), "HTTP methods, in capitals."),
+        "paths": match_list(&item("path"), "Paths of HTTP requests; /orders/* is all below /orders/."),
+        "grpc": match_list(&item("gRPC method"), "Methods of gRPC: package.Service/Method, or package.Service/*."),
     }))
 }
 
-fn named(description: &str) -> Value {
-    let values = json!({ "type": "array", "items": { "type": "string" }, "minItems": 1, "maxItems": Conditions::MAX_VALUES });
+fn values_by_name(description: &str) -> Value {
+    let values = json!({ "type": "array", "items": { "type": "string" }, "minItems": 1, "maxItems": AccessConditions::MAX_VALUES });
     json!({
         "type": "object",
         "title": "NAME: list of values",
         "additionalProperties": values,
-        "maxProperties": Conditions::MAX_NAMES,
+        "maxProperties": AccessConditions::MAX_NAMES,
         "description": description,
     })
 }

@@ -44,7 +44,7 @@ fn with_default(mut field: Value, default: &str) -> Value {
 }
 
 /// Somebody who signs tokens, known by `issuer`, for `audience`.
-fn tokens(about: &str, issuer: &Value, audience: &Value) -> Value {
+fn token_issuer(about: &str, issuer: &Value, audience: &Value) -> Value {
     let required = if issuer.get("default").is_some() { json!([]) } else { json!(["issuer"]) };
     let jwks = json!({
         "type": ["object", "string"],
@@ -83,7 +83,7 @@ fn kubernetes() -> Value {
         "audience",
         "Whom the tokens are for, as the pods' volumes say it. Give each mesh cluster its own where several trust one issuer.",
     );
-    tokens(
+    token_issuer(
         "A Kubernetes cluster, whose service-account tokens are verified by its keys.",
         &issuer,
         &with_default(audience, "causeway"),
@@ -126,7 +126,7 @@ fn gcp() -> Value {
     let issuer = text("issuer", "Who signs the tokens of instances.");
     let audience =
         text("audience", "Whom the tokens are for, as the sidecars say it with --join-with gcp:AUDIENCE.");
-    tokens(
+    token_issuer(
         "Google Cloud, whose instances have identity tokens.",
         &with_default(issuer, "https://accounts.google.com"),
         &with_default(audience, "causeway"),
@@ -139,7 +139,7 @@ fn azure() -> Value {
         "audience",
         "Whom the tokens are for: the URI of an application of the tenant, as the sidecars say it with --join-with azure:AUDIENCE.",
     );
-    tokens(
+    token_issuer(
         "Azure, whose virtual machines have tokens of managed identities.",
         &issuer,
         &with_default(audience, "api://causeway"),

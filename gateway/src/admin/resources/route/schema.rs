@@ -47,9 +47,9 @@ fn rule() -> Value {
     mapping(
         &[],
         json!({
-            "name": about(text("name in logs"), "What logs call it."),
+            "name": with_description(text("name in logs"), "What logs call it."),
             "matches": list(matches(), 0, 64, &format!("It is for requests that match one of these; for all when it is left out. At most {what} in a route.")),
-            "filters": list(filters::of_rule(), 0, 16, "What is done to requests and answers on their way, each at most once."),
+            "filters": list(filters::rule_filter(), 0, 16, "What is done to requests and answers on their way, each at most once."),
             "backendRefs": list(backend_with_filters(), 0, 16, "Where requests go, by weight; to the service itself when it is left out."),
             "timeouts": policies::timeouts(),
             "retry": policies::retry(),
@@ -74,14 +74,14 @@ fn matches() -> Value {
         json!({
             "path": mapping(&[], path),
             "method": { "anyOf": [text("HTTP method"), grpc] },
-            "headers": list(field(), 0, 16, "Headers that it has, all of them."),
-            "queryParams": list(field(), 0, 16, "Parameters of its query, all of them."),
+            "headers": list(named_match(), 0, 16, "Headers that it has, all of them."),
+            "queryParams": list(named_match(), 0, 16, "Parameters of its query, all of them."),
         }),
     )
 }
 
 /// A condition on something with a name.
-fn field() -> Value {
+fn named_match() -> Value {
     let kinds = one_of(&["Exact", "RegularExpression", "Present"]);
     mapping(
         &["name"],
@@ -100,9 +100,9 @@ fn backend() -> Value {
 fn backend_with_filters() -> Value {
     let mut backend = backend();
     if let Some(fields) = backend.get_mut("properties").and_then(Value::as_object_mut) {
-        let about =
+        let description =
             "What is done to the requests that go there, and to their answers, beside what the rule does.";
-        fields.insert("filters".to_owned(), list(filters::of_backend(), 0, 16, about));
+        fields.insert("filters".to_owned(), list(filters::backend_filter(), 0, 16, description));
     }
     backend
 }
@@ -113,16 +113,16 @@ fn mapping(required: &[&str], properties: Value) -> Value {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "so that callers can write it in place")]
-fn list(items: Value, least: usize, most: usize, description: &str) -> Value {
-    json!({ "type": "array", "items": items, "minItems": least, "maxItems": most, "description": description })
+fn list(items: Value, min: usize, max: usize, description: &str) -> Value {
+    json!({ "type": "array", "items": items, "minItems": min, "maxItems": max, "description": description })
 }
 
 fn text(title: &str) -> Value {
     json!({ "type": "string", "title": title })
 }
 
-fn number(title: &str, least: u32, most: u32) -> Value {
-    json!({ "type": "integer", "title": title, "minimum": least, "maximum": most })
+fn number(title: &str, min: u32, max: u32) -> Value {
+    json!({ "type": "integer", "title": title, "minimum": min, "maximum": max })
 }
 
 fn one_of(words: &[&str]) -> Value {
@@ -130,7 +130,7 @@ fn one_of(words: &[&str]) -> Value {
 }
 
 /// `schema` with `description`.
-fn about(mut schema: Value, description: &str) -> Value {
+fn with_description(mut schema: Value, description: &str) -> Value {
     if let Some(fields) = schema.as_object_mut() {
         fields.insert("description".to_owned(), description.into());
     }
@@ -138,9 +138,9 @@ fn about(mut schema: Value, description: &str) -> Value {
 }
 
 /// `schema` with `default` and `description`.
-fn usually(mut schema: Value, default: Value, description: &str) -> Value {
+fn with_default(mut schema: Value, default: Value, description: &str) -> Value {
     if let Some(fields) = schema.as_object_mut() {
         fields.insert("default".to_owned(), default);
     }
-    about(schema, description)
+    with_description(schema, description)
 }

@@ -8,15 +8,15 @@ async fn an_access_policy_is_made_changed_shown_and_deleted() {
     let rules = json!([{ "action": "allow", "from": [{ "namespace": "shop" }], "to": [{ "ports": [80, "53/udp"] }] }]);
     let policy = |spec: Value| [doc("AccessPolicy", "callers.shop", spec)];
     let first = policy(json!({ "service": "orders.shop", "rules": rules }));
-    assert_eq!(actions(&applied(&fixture, &first).await), [Action::Created]);
-    assert_eq!(actions(&applied(&fixture, &first).await), [Action::Unchanged]);
+    assert_eq!(actions(&applied(&fixture, &first).await), [ApplyAction::Created]);
+    assert_eq!(actions(&applied(&fixture, &first).await), [ApplyAction::Unchanged]);
     let second = policy(json!({ "service": "orders.shop", "mode": "dry-run", "rules": rules }));
     let changed = applied(&fixture, &second).await;
     let paths: Vec<&str> = changed[0].changes.iter().map(|change| change.path.as_str()).collect();
-    assert_eq!((changed[0].action, paths), (Action::Configured, vec!["spec.mode"]));
+    assert_eq!((changed[0].action, paths), (ApplyAction::Configured, vec!["spec.mode"]));
 
     let path = |name: &str| Path(("accesspolicies".to_owned(), name.to_owned()));
-    let shown = show(State(fixture.hub.clone()), path("callers.shop")).await.unwrap().0;
+    let shown = show(State(fixture.state.clone()), path("callers.shop")).await.unwrap().0;
     let expected = json!({ "service": "orders.shop", "mode": "dry-run", "rules": rules });
     assert_eq!((Value::Object(shown.spec), &shown.status["serviceKnown"]), (expected, &json!(false)));
 
@@ -30,24 +30,24 @@ async fn an_access_policy_is_made_changed_shown_and_deleted() {
 
     assert!(
         remove(
-            State(fixture.hub.clone()),
-            Actor("test".into()),
-            Extension(Operator::shared()),
+            State(fixture.state.clone()),
+            AuditActor("test".into()),
+            Extension(AdminPrincipal::shared()),
             path("callers.shop")
         )
         .await
         .is_ok()
     );
     let gone = remove(
-        State(fixture.hub.clone()),
-        Actor("test".into()),
-        Extension(Operator::shared()),
+        State(fixture.state.clone()),
+        AuditActor("test".into()),
+        Extension(AdminPrincipal::shared()),
         path("callers.shop"),
     )
     .await
     .unwrap_err();
     assert_eq!((gone.status.as_u16(), gone.problem.reason.as_str()), (404, "resource-unknown"));
-    assert_eq!(fixture.hub.catalog().audit().last().unwrap().command, "remove-access-policy");
+    assert_eq!(fixture.state.catalog().audit().last().unwrap().command, "remove-access-policy");
     fixture.stop().await;
 }
 
@@ -84,14 +84,14 @@ async fn a_policy_that_asks_for_claims_says_whose_tokens_it_believes() {
         let found = mistaken(&fixture, &policy(&jwt)).await;
         assert!(found.iter().any(|(_, at, said)| at == path && said.contains(cause)), "{found:?}");
     }
-    assert_eq!(actions(&applied(&fixture, &policy(&issuer(json!(KEY)))).await), [Action::Created]);
+    assert_eq!(actions(&applied(&fixture, &policy(&issuer(json!(KEY)))).await), [ApplyAction::Created]);
     // as a mapping it says the same
     let mapping: Value = serde_json::from_str(KEY).unwrap();
-    assert_eq!(actions(&applied(&fixture, &policy(&issuer(mapping))).await), [Action::Unchanged]);
+    assert_eq!(actions(&applied(&fixture, &policy(&issuer(mapping))).await), [ApplyAction::Unchanged]);
     // nobody asks the issuer when a policy is applied
     let uri = published("https://login.example/keys");
-    assert_eq!(actions(&applied(&fixture, &policy(&uri)).await), [Action::Configured]);
-    assert_eq!(actions(&applied(&fixture, &policy(&uri)).await), [Action::Unchanged]);
+    assert_eq!(actions(&applied(&fixture, &policy(&uri)).await), [ApplyAction::Configured]);
+    assert_eq!(actions(&applied(&fixture, &policy(&uri)).await), [ApplyAction::Unchanged]);
     fixture.stop().await;
 }
 
@@ -106,14 +106,14 @@ async fn a_route_is_made_changed_shown_and_deleted() {
             json!({ "backendRefs": [{ "name": "orders.shop", "weight": weight }, { "name": "v2.shop", "weight": 10 }] }),
         )
     };
-    assert_eq!(actions(&applied(&fixture, &to(90)).await), [Action::Created]);
-    assert_eq!(actions(&applied(&fixture, &to(90)).await), [Action::Unchanged]);
+    assert_eq!(actions(&applied(&fixture, &to(90)).await), [ApplyAction::Created]);
+    assert_eq!(actions(&applied(&fixture, &to(90)).await), [ApplyAction::Unchanged]);
     let changed = applied(&fixture, &to(10)).await;
     let paths: Vec<&str> = changed[0].changes.iter().map(|change| change.path.as_str()).collect();
-    assert_eq!((changed[0].action, paths), (Action::Configured, vec!["spec.rules"]));
+    assert_eq!((changed[0].action, paths), (ApplyAction::Configured, vec!["spec.rules"]));
 
     let path = |name: &str| Path(("routes".to_owned(), name.to_owned()));
-    let shown = show(State(fixture.hub.clone()), path("canary.shop")).await.unwrap().0;
+    let shown = show(State(fixture.state.clone()), path("canary.shop")).await.unwrap().0;
     assert_eq!(shown.spec["rules"][0]["backendRefs"][0]["weight"], 10);
 
     let rows = [
@@ -141,14 +141,14 @@ async fn a_route_is_made_changed_shown_and_deleted() {
     }
     assert!(
         remove(
-            State(fixture.hub.clone()),
-            Actor("test".into()),
-            Extension(Operator::shared()),
+            State(fixture.state.clone()),
+            AuditActor("test".into()),
+            Extension(AdminPrincipal::shared()),
             path("canary.shop")
         )
         .await
         .is_ok()
     );
-    assert!(show(State(fixture.hub.clone()), path("canary.shop")).await.is_err());
+    assert!(show(State(fixture.state.clone()), path("canary.shop")).await.is_err());
     fixture.stop().await;
 }

@@ -11,6 +11,6 @@ fn ten_thousand_services_and_exports_are_taken_together() {
     };
     let documents: Vec<Value> = (0..10_000).flat_map(documents).collect();
     let body = serde_json::to_vec(&json!({ "documents": documents, "dry_run": false })).unwrap();
-    assert!(body.len() <= MAX_BODY, "{}", body.len());
-    assert!(read(Ok(body.into())).is_ok());
+    assert!(body.len() <= MAX_BODY_BYTES, "{}", body.len());
+    assert!(parse_apply_request(Ok(body.into())).is_ok());
 }

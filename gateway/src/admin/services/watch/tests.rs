@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::admin::api::ServiceQuery;
-use crate::hub::fixture::{Fixture, SOON};
+use crate::state::fixture::{Fixture, SOON};
 use causeway_catalog::{CommandBody, CreateToken, RemoveService, ServiceDeclaration, TokenId, TokenKind};
 use causeway_model::PortSet;
 use tokio::time::timeout;
@@ -12,12 +12,13 @@ fn name(text: &str) -> ServiceName {
 }
 
 async fn change(gateway: &Fixture, body: impl Into<CommandBody>) {
-    let proposed = gateway.hub.propose("test", body).await.unwrap();
-    gateway.hub.registry.wait_applied(proposed.revision, SOON).await.unwrap();
+    let proposed = gateway.state.propose("test", body).await.unwrap();
+    gateway.state.registry.wait_applied(proposed.revision, SOON).await.unwrap();
 }
 
 async fn declare(gateway: &Fixture, text: &str) {
-    let identity = format!("spiffe://{}/ns/a/sa/b", gateway.hub.node.cluster().trust_domain).parse().unwrap();
+    let identity =
+        format!("spiffe://{}/ns/a/sa/b", gateway.state.node.cluster().trust_domain).parse().unwrap();
     let services = vec![ServiceDeclaration { name: name(text), ports: PortSet::default() }];
     let token = CreateToken {
         id: TokenId(rand::random()),
@@ -33,17 +34,17 @@ async fn remove(gateway: &Fixture, text: &str) {
     change(gateway, RemoveService { name: name(text) }).await;
 }
 
-fn watch(gateway: &Fixture, pattern: Option<&str>, resume: Option<&str>) -> Watcher {
+fn watch(gateway: &Fixture, pattern: Option<&str>, resume: Option<&str>) -> ServiceWatcher {
     let query = ServiceQuery { name: pattern.map(str::to_owned), ..ServiceQuery::default() };
-    Watcher::new(
-        gateway.hub.clone(),
-        Filter::of(&query).unwrap(),
+    ServiceWatcher::new(
+        gateway.state.clone(),
+        ServiceFilter::from_query(&query).unwrap(),
         resume.map(|cursor| cursor.parse().unwrap()),
     )
 }
 
 /// What is told up to the next cursor, in short, and that cursor.
-async fn burst(watcher: &mut Watcher) -> (Vec<String>, String) {
+async fn burst(watcher: &mut ServiceWatcher) -> (Vec<String>, String) {
     let mut told = Vec::new();
     loop {
         let lines = timeout(SOON, watcher.next()).await.unwrap().unwrap();
@@ -76,7 +77,7 @@ async fn a_watch_that_was_cut_off_goes_on_where_it_was() {
     let (told, later) = burst(&mut second).await;
     assert_eq!(told, ["resumed", "-a.shop", "+c.shop", "synced"], "b.shop was told and did not change");
     declare(&gateway, "d.shop").await;
-    gateway.hub.tell_services([name("b.shop")]);
+    gateway.state.notify_services([name("b.shop")]);
     let (told, _) = burst(&mut second).await;
     assert!(told.contains(&"+d.shop".to_owned()), "{told:?}");
 
@@ -90,13 +91,13 @@ async fn a_watch_that_was_cut_off_goes_on_where_it_was() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_of_the_registry_is_news_once_whoever_else_follows_it() {
     let gateway = Fixture::start().await;
-    let mut changes = gateway.hub.changes();
-    let mut position = gateway.hub.position();
+    let mut changes = gateway.state.subscribe();
+    let mut position = gateway.state.watch_cursor();
     declare(&gateway, "a.shop").await;
     // by now the gateway's own follower has taken the change in
-    while timeout(SOON, changes.recv()).await.unwrap().unwrap() != Change::Service(name("a.shop")) {}
-    assert_eq!(gateway.hub.news(&mut position), News::These(vec![name("a.shop")]));
-    assert_eq!(gateway.hub.news(&mut position), News::These(Vec::new()));
+    while timeout(SOON, changes.recv()).await.unwrap().unwrap() != StateChange::Service(name("a.shop")) {}
+    assert_eq!(gateway.state.changes_since(&mut position), ChangedServices::Only(vec![name("a.shop")]));
+    assert_eq!(gateway.state.changes_since(&mut position), ChangedServices::Only(Vec::new()));
     gateway.stop().await;
 }
 
@@ -124,16 +125,16 @@ async fn a_watcher_that_falls_behind_holds_each_service_once_and_no_more_than_a_
     let mut watcher = watch(&gateway, None, None);
     burst(&mut watcher).await;
     for _ in 0..100 {
-        gateway.hub.tell_services([name("a.shop")]);
+        gateway.state.notify_services([name("a.shop")]);
     }
-    watcher.follow();
+    watcher.collect_changes();
     assert_eq!(watcher.dirty.len(), 1);
-    gateway.hub.tell_services((0..=MAX_DIRTY).map(|index| name(&format!("s{index}.shop"))));
-    watcher.follow();
+    gateway.state.notify_services((0..=MAX_DIRTY).map(|index| name(&format!("s{index}.shop"))));
+    watcher.collect_changes();
     assert!(watcher.dirty.is_empty(), "{}", watcher.dirty.len());
     assert_eq!(burst(&mut watcher).await.0, ["snapshot", "+a.shop", "synced"]);
     for _ in 0..4 {
-        gateway.hub.tell_services((0..10_000).map(|_| name("a.shop")));
+        gateway.state.notify_services((0..10_000).map(|_| name("a.shop")));
     }
     assert_eq!(burst(&mut watcher).await.0, ["snapshot", "+a.shop", "synced"], "so many nobody remembers");
     gateway.stop().await;

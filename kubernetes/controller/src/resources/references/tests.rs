@@ -8,7 +8,7 @@ use kube::core::DynamicObject;
 use kube::runtime::watcher::Event;
 
 fn resolver<'a>(kind: &str, grants: &'a ReferenceGrants) -> RouteResolver<'a> {
-    RouteResolver { source: Source::of(kind).unwrap(), namespace: "shop", services: None, grants }
+    RouteResolver { source: SourceKind::of(kind).unwrap(), namespace: "shop", services: None, grants }
 }
 
 /// The valid `spec` that the registry gets.
@@ -87,7 +87,7 @@ fn every_field_of_a_grant_has_to_match() {
 #[test]
 fn an_incomplete_list_of_grants_revokes_nothing() {
     let unlisted = ReferenceGrants::new(GrantPolicy::Require);
-    assert_eq!(resolver("HTTPRoute", &unlisted).resolve(&split()), Err(NotListed));
+    assert_eq!(resolver("HTTPRoute", &unlisted).resolve(&split()), Err(NotListedError));
     let mut grants = required(Some(grant()));
     for (event, allowed) in [
         (Event::Init, true),
@@ -137,7 +137,7 @@ fn a_section_name_selects_one_port() {
     let service = DeclaredService {
         ports: Vec::new(),
         port_names: [("admin".to_owned(), 81), ("http".to_owned(), 80)].into(),
-        obstacle: None,
+        unavailable_reason: None,
         is_external: false,
     };
     let services = [(ObjectKey { namespace: "shop".into(), name: "orders".into() }, service)].into();
@@ -150,7 +150,7 @@ fn a_section_name_selects_one_port() {
     ] });
     let grants = ReferenceGrants::default();
     let mut resolver = resolver("HTTPRoute", &grants);
-    assert_eq!(resolver.resolve(&given), Err(NotListed));
+    assert_eq!(resolver.resolve(&given), Err(NotListedError));
     resolver.services = Some(&services);
     let (spec, unresolved) = translated(&resolver, &given);
     assert_eq!(spec["parentRefs"], json!([{ "name": "orders.shop", "port": 81 }]));

@@ -1,6 +1,7 @@
 use super::*;
 use crate::{
-    CaKey, ClusterCa, KeyPair, MAX_CERTIFICATE, OperatorCa, Svid, Usage, certificate_pem, verify_chain,
+    CaKey, CertUsage, ClusterCa, KeyPair, MAX_CERTIFICATE_LEN, OperatorCa, Svid, certificate_pem,
+    verify_chain,
 };
 use causeway_model::{Revocation, RevokedSubject, SpiffeId};
 use data_encoding::BASE64;
@@ -93,7 +94,7 @@ fn svid(ca: &ClusterCa) -> Svid {
 fn verdict(bundle: crate::TrustBundle, chain: &[CertificateDer<'_>]) -> &'static str {
     let store = crate::BundleStore::new();
     store.set(bundle).unwrap();
-    verify_chain(&store, chain, Usage::Server, now()).map_or_else(|e| e.reason(), |_| "ok")
+    verify_chain(&store, chain, CertUsage::Server, now()).map_or_else(|e| e.reason(), |_| "ok")
 }
 
 #[test]
@@ -126,14 +127,14 @@ fn an_intermediate_can_be_revoked_by_its_key() {
     let svid_of_lost = svid(&lost_ca);
     let store = crate::BundleStore::new();
     store.set(lost_ca.bundle()).unwrap();
-    let standing = store.standing(svid_of_lost.chain()).unwrap();
+    let standing = store.peer_trust(svid_of_lost.chain()).unwrap();
     let subject = RevokedSubject::Key(crate::tls::sha256(&lost.key().public_key()));
     let revoked = vec![Revocation { subject, issued_before: 1_800_000_000 }];
     let bundle = lost_ca.bundle().with_revoked(revoked).unwrap();
     assert_eq!(verdict(bundle.clone(), svid_of_lost.chain()), "revoked");
     assert_eq!(verdict(bundle.clone(), svid(&next_ca).chain()), "ok");
     store.set(bundle).unwrap();
-    assert_eq!(store.judge(&standing).unwrap_err().reason(), "revoked");
+    assert_eq!(store.check_trust(&standing).unwrap_err().reason(), "revoked");
 }
 
 #[test]
@@ -230,10 +231,10 @@ fn an_end_that_is_near_is_told() {
     let signer = root.sign(|params| params.not_after = timestamp::to_date(now() + 40 * DAY).unwrap());
     let ca = build(&[&signer], &root).unwrap();
     assert_eq!(ca.expires(), now() + 40 * DAY);
-    assert_eq!(ca.warning(now()), None);
-    let soon = ca.warning(now() + 20 * DAY).unwrap();
+    assert_eq!(ca.expiry_warning(now()), None);
+    let soon = ca.expiry_warning(now() + 20 * DAY).unwrap();
     assert!(soon.contains("certificate 1 (O=Example, CN=Mesh CA)") && soon.contains("in 20 days"), "{soon}");
-    assert!(ca.warning(now() + 50 * DAY).unwrap().contains("ended at"));
+    assert!(ca.expiry_warning(now() + 50 * DAY).unwrap().contains("ended at"));
     let key = KeyPair::generate().unwrap();
     let id: SpiffeId = "spiffe://iad.mesh/ns/a/sa/b".parse().unwrap();
     let late = now() + 40 * DAY - DAY / 2;
@@ -263,7 +264,7 @@ fn an_operator_brings_files() {
     );
     assert!(refused(&format!("{two}{one}")).contains("certificate 1 (O=Example, CN=Root) is a root"));
     assert!(refused(&one[..one.len() / 2]).contains("END CERTIFICATE"));
-    assert!(refused(&"x".repeat(2 * (MAX_INTERMEDIATES + 1) * MAX_CERTIFICATE + 1)).contains("are read"));
+    assert!(refused(&"x".repeat(2 * (MAX_INTERMEDIATES + 1) * MAX_CERTIFICATE_LEN + 1)).contains("are read"));
     let error = OperatorCa::from_pem(&file, &two).unwrap_err();
     assert_eq!(error.reason(), "bad-ca-key");
 }

@@ -3,7 +3,7 @@
 mod precedence;
 
 use super::*;
-use crate::route::{Abort, Mistake, evenly};
+use crate::route::{CompileError, InjectedAbort, golden_ratio_sequence};
 use causeway_model::Revision;
 use causeway_model::route::{Route, RouteMatch, RouteName};
 use http::{Response, StatusCode};
@@ -15,23 +15,23 @@ fn route(spec: &Value) -> Route {
 }
 
 /// The routes of orders.shop:80 that has one with these rules.
-fn routes(rules: &Value) -> Routes {
+fn routes(rules: &Value) -> RouteTable {
     compiled(&[json!({ "parentRefs": [{ "name": "orders.shop" }], "rules": rules })]).unwrap()
 }
 
 /// Those of orders.shop:80 out of several, each older than the next, called r0.shop and so on.
-fn compiled(specs: &[Value]) -> Result<Routes, Vec<Invalid>> {
+fn compiled(specs: &[Value]) -> Result<RouteTable, Vec<InvalidRouteError>> {
     let all: Vec<(RouteName, Route)> = specs
         .iter()
         .enumerate()
         .map(|(at, spec)| (format!("r{at}.shop").parse().unwrap(), route(spec)))
         .collect();
-    let sources = all.iter().zip(1..).map(|((name, route), created)| Source {
+    let sources = all.iter().zip(1..).map(|((name, route), created)| RouteSource {
         name,
         created: Revision(created),
         route,
     });
-    Routes::compile(&"orders.shop".parse().unwrap(), 80, &sources.collect::<Vec<_>>())
+    RouteTable::compile(&"orders.shop".parse().unwrap(), 80, &sources.collect::<Vec<_>>())
 }
 
 /// A request from `METHOD URI`, and its headers.
@@ -129,7 +129,7 @@ fn each_condition_has_requests_that_it_holds_for_and_others() {
         for (expected, asked) in [(true, those), (false, others)] {
             for (line, headers) in asked {
                 assert_eq!(
-                    routes.choose(&request(line, headers)).is_some(),
+                    routes.match_request(&request(line, headers)).is_some(),
                     expected,
                     "{condition}: {line} {headers:?}"
                 );
@@ -156,7 +156,7 @@ fn hosts_are_matched_by_name_and_ending() {
         ("", false),
         ("xc.d", false),
     ] {
-        assert_eq!(routes.choose(&request("GET /", &[("host", host)])).is_some(), expected, "{host}");
+        assert_eq!(routes.match_request(&request("GET /", &[("host", host)])).is_some(), expected, "{host}");
     }
 }
 
@@ -170,10 +170,10 @@ fn a_route_is_for_its_services_and_ports() {
         (json!({ "name": "orders.bank" }), "orders.shop"),
     ] {
         let routes = compiled(&[with(parent.clone())]).unwrap();
-        let chosen = routes.choose(&request("GET /x", &[("host", "any")])).unwrap();
+        let chosen = routes.match_request(&request("GET /x", &[("host", "any")])).unwrap();
         let backend = chosen.rule.pick(0.5).unwrap();
         assert_eq!((backend.service.to_string().as_str(), backend.port), (expected, 80), "{parent}");
-        assert_eq!(routes.connections().pick(0.5), Some(backend));
+        assert_eq!(routes.tcp_rule().pick(0.5), Some(backend));
     }
 }
 
@@ -185,10 +185,10 @@ fn connections_take_the_first_rule_for_everything() {
         { "filters": [{ "requestRedirect": {} }] },
         { "backendRefs": backend("c.d") },
     ]);
-    assert_eq!(routes(&rules).connections().id().to_string(), "r0.shop/2");
+    assert_eq!(routes(&rules).tcp_rule().id().to_string(), "r0.shop/2");
     let only_http = routes(&json!([{ "name": "get", "matches": [{ "method": "GET" }] }]));
-    assert_eq!(only_http.connections().id().to_string(), "none");
-    assert_eq!(only_http.choose(&request("GET /", &[])).unwrap().rule.id().to_string(), "r0.shop/get");
+    assert_eq!(only_http.tcp_rule().id().to_string(), "none");
+    assert_eq!(only_http.match_request(&request("GET /", &[])).unwrap().rule.id().to_string(), "r0.shop/get");
 }
 
 #[test]
@@ -202,10 +202,10 @@ fn requests_are_split_by_weight_within_a_percent() {
             .map(|(at, weight)| json!({ "name": format!("b{at}.shop"), "weight": weight }))
             .collect();
         let routes = routes(&json!([{ "backendRefs": backends }]));
-        let rule = routes.choose(&request("GET /", &[])).unwrap().rule;
+        let rule = routes.match_request(&request("GET /", &[])).unwrap().rule;
         let mut counts = BTreeMap::<String, f64>::new();
         for count in 0..10_000_u64 {
-            let backend = rule.pick(evenly(start.wrapping_add(count))).unwrap();
+            let backend = rule.pick(golden_ratio_sequence(start.wrapping_add(count))).unwrap();
             *counts.entry(backend.service.to_string()).or_default() += 1.0;
         }
         let total = f64::from(weights.iter().sum::<i32>());
@@ -223,7 +223,7 @@ fn requests_are_split_by_weight_within_a_percent() {
 #[test]
 fn a_backend_is_a_service_in_a_cluster() {
     let routes = routes(&json!([{ "backendRefs": [{ "name": "a.b", "port": 8080, "cluster": "phx" }] }]));
-    let backend = routes.choose(&request("GET /", &[])).unwrap().rule.pick(0.0).cloned().unwrap();
+    let backend = routes.match_request(&request("GET /", &[])).unwrap().rule.pick(0.0).cloned().unwrap();
     assert_eq!((backend.port, backend.cluster), (8080, Some("phx".parse().unwrap())));
 }
 
@@ -248,7 +248,7 @@ fn requests_are_rewritten() {
         let host = if rewrite.get("hostname").is_some() { "c.d" } else { "a.b:80" };
         for authority in ["", "http://a.b:80"] {
             let mut parts = request(&format!("GET {authority}{path}"), &[("host", "a.b:80")]);
-            routes(&rule).choose(&parts).unwrap().edit_request(&mut parts).unwrap();
+            routes(&rule).match_request(&parts).unwrap().edit_request(&mut parts).unwrap();
             assert_eq!(parts.uri.path_and_query().unwrap().as_str(), expected, "{rewrite}");
             assert_eq!(parts.headers["host"], host);
             assert_eq!(
@@ -266,7 +266,7 @@ fn headers_are_set_added_and_removed() {
         json!([{ "filters": [{ "requestHeaderModifier": change }, { "responseHeaderModifier": change }] }]);
     let headers = [("a", "old"), ("a", "older"), ("b", "1"), ("c", "1"), ("d", "1")];
     let mut parts = request("GET /", &headers);
-    let mut chosen = routes(&rule).choose(&parts).unwrap();
+    let mut chosen = routes(&rule).match_request(&parts).unwrap();
     let (mut answer, ()) = Response::new(()).into_parts();
     answer.headers = parts.headers.clone();
     chosen.edit_request(&mut parts).unwrap();
@@ -297,7 +297,7 @@ fn clients_are_sent_elsewhere() {
         let rule =
             json!([{ "matches": [{ "path": { "value": "/foo" } }], "filters": [{ "requestRedirect": to }] }]);
         let parts = request("GET /foo/x?q", &[("host", "a.b:8080")]);
-        let chosen = routes(&rule).choose(&parts).unwrap();
+        let chosen = routes(&rule).match_request(&parts).unwrap();
         let redirect = chosen.redirect(&parts).unwrap().unwrap();
         assert_eq!(
             (redirect.location.to_str().unwrap(), redirect.status.as_u16()),
@@ -307,9 +307,11 @@ fn clients_are_sent_elsewhere() {
         assert!(chosen.rule.pick(0.5).is_none());
     }
     let parts = request("GET /", &[]);
-    assert_eq!(routes(&json!([{}])).choose(&parts).unwrap().redirect(&parts), Ok(None));
-    let nowhere =
-        routes(&json!([{ "filters": [{ "requestRedirect": {} }] }])).choose(&parts).unwrap().redirect(&parts);
+    assert_eq!(routes(&json!([{}])).match_request(&parts).unwrap().redirect(&parts), Ok(None));
+    let nowhere = routes(&json!([{ "filters": [{ "requestRedirect": {} }] }]))
+        .match_request(&parts)
+        .unwrap()
+        .redirect(&parts);
     assert_eq!(nowhere.unwrap_err().reason(), "rewrite-failed");
 }
 
@@ -319,18 +321,19 @@ fn trouble_is_made_for_its_share_of_the_requests_that_are_meant() {
         "delay": { "percent": 50, "duration": "2s" }, "abort": { "percent": 10, "statusCode": 503 },
         "headers": [{ "name": "x-chaos", "type": "Present" }],
     });
-    let (delay, abort) = (Some(Duration::from_secs(2)), Some(Abort::Http(StatusCode::SERVICE_UNAVAILABLE)));
+    let (delay, abort) =
+        (Some(Duration::from_secs(2)), Some(InjectedAbort::Http(StatusCode::SERVICE_UNAVAILABLE)));
     let chosen = routes(&json!([{ "filters": [{ "faultInjection": fault }] }]))
-        .choose(&request("GET /", &[]))
+        .match_request(&request("GET /", &[]))
         .unwrap();
     let meant = request("GET /", &[("x-chaos", "1")]).headers;
     for (headers, random, expected) in [
-        (&meant, [0.49, 0.09], Trouble { delay, abort }),
-        (&meant, [0.5, 0.09], Trouble { delay: None, abort }),
-        (&meant, [0.0, 0.1], Trouble { delay, abort: None }),
-        (&HeaderMap::new(), [0.0, 0.0], Trouble::default()),
+        (&meant, [0.49, 0.09], InjectedFault { delay, abort }),
+        (&meant, [0.5, 0.09], InjectedFault { delay: None, abort }),
+        (&meant, [0.0, 0.1], InjectedFault { delay, abort: None }),
+        (&HeaderMap::new(), [0.0, 0.0], InjectedFault::default()),
     ] {
-        assert_eq!(chosen.trouble(headers, random), expected, "{random:?}");
+        assert_eq!(chosen.injected_fault(headers, random), expected, "{random:?}");
     }
 }
 
@@ -338,7 +341,7 @@ fn trouble_is_made_for_its_share_of_the_requests_that_are_meant() {
 fn copies_are_made_of_a_share() {
     let mirror = |name: &str, percent: u8| json!({ "requestMirror": { "backendRef": { "name": name }, "percent": percent } });
     let routes = routes(&json!([{ "filters": [mirror("a.b", 10), mirror("c.d", 100)] }]));
-    let chosen = routes.choose(&request("GET /", &[])).unwrap();
+    let chosen = routes.match_request(&request("GET /", &[])).unwrap();
     let copies = |random: f64| {
         chosen.mirrors(|| random).map(|backend| backend.service.to_string()).collect::<Vec<_>>()
     };
@@ -393,7 +396,7 @@ fn routes_that_name_the_caller_replace_those_for_all() {
     let all = to(json!({ "name": "orders.shop" }), "all.shop");
     for (second, expected) in [(to(own, "own.web"), "own.web"), (to(other_port, "own.web"), "all.shop")] {
         let routes = compiled(&[all.clone(), second]).unwrap();
-        let mut chosen = routes.choose(&request("GET /", &[])).unwrap();
+        let mut chosen = routes.match_request(&request("GET /", &[])).unwrap();
         assert_eq!(chosen.pick(0.5).unwrap().service.to_string(), expected);
     }
 }
@@ -435,9 +438,10 @@ fn everything_that_cannot_be_compiled_is_told() {
         "rules[0].matches[1].queryParams[0]",
         "rules[1].filters.faultInjection.headers[0]",
     ];
-    let paths = |mistakes: Vec<Mistake>| mistakes.into_iter().map(|mistake| mistake.path).collect::<Vec<_>>();
-    assert_eq!(paths(check(&route(&spec))), expected);
+    let paths =
+        |mistakes: Vec<CompileError>| mistakes.into_iter().map(|mistake| mistake.path).collect::<Vec<_>>();
+    assert_eq!(paths(check_route(&route(&spec))), expected);
     let invalid = compiled(&[spec]).unwrap_err();
     assert!(invalid[0].to_string().starts_with("route r0.shop: rules[0]"), "{}", invalid[0]);
-    assert_eq!(paths(invalid.into_iter().map(|invalid| invalid.mistake).collect()), expected);
+    assert_eq!(paths(invalid.into_iter().map(|invalid| invalid.error).collect()), expected);
 }

@@ -2,7 +2,7 @@
 
 use crate::{Ask, caller};
 use causeway_model::AccessPort;
-use causeway_policy::{AccessRules, Operation, Request, Verdict, claims_of};
+use causeway_policy::{AccessDecision, AccessRequest, AccessRules, Operation, flatten_claims};
 use serde_json::{Map, Value, json};
 
 pub(super) const SERVICES: [&str; 3] = ["pay.shop", "db.shop", "pay.ops"];
@@ -223,7 +223,7 @@ pub(super) struct Plain {
 
 impl Plain {
     /// What `rules` say to it.
-    pub(super) fn decide(&self, rules: &AccessRules) -> Verdict {
+    pub(super) fn decide(&self, rules: &AccessRules) -> AccessDecision {
         let (first, others) = self.hosts.split_first().unwrap();
         let mut ask = Ask::http(self.method, &format!("http://{first}{}", self.path.sent));
         for host in others {
@@ -232,13 +232,13 @@ impl Plain {
         for line in self.headers {
             ask = ask.with_header("x-tenant", line);
         }
-        ask.claims = claims_of(&serde_json::from_str(self.token).unwrap());
+        ask.claims = flatten_claims(&serde_json::from_str(self.token).unwrap());
         let port = self.port.parse::<AccessPort>().unwrap().0;
         let operation = match self.kind {
             Kind::Opaque => Operation::Opaque { port },
             Kind::Opening => Operation::Opening { port },
             Kind::Request => {
-                let request = Request::new(&ask.method, &ask.uri, &ask.headers, &ask.claims);
+                let request = AccessRequest::new(&ask.method, &ask.uri, &ask.headers, &ask.claims);
                 Operation::Request { port, request }
             }
         };

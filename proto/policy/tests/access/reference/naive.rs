@@ -5,19 +5,19 @@
 
 use super::generate::{Kind, Plain};
 use causeway_model::AccessAction;
-use causeway_policy::{RuleRef, Ruling, Verdict};
+use causeway_policy::{AccessDecision, AccessOutcome, RuleRef};
 use serde_json::Value;
 
 /// What `policies`, which are called `p0.shop`, `p1.shop` and so on, say to `plain`.
-pub(super) fn decide(policies: &[Value], plain: &Plain) -> Verdict {
+pub(super) fn decide(policies: &[Value], plain: &Plain) -> AccessDecision {
     let own = |policy: &Value| {
         let (_, namespace) = plain.service.split_once('.').unwrap();
         policy["service"] == plain.service || policy["service"] == format!("*.{namespace}")
     };
     let rehearses = |policy: &Value| policy["mode"] == "dry-run";
-    Verdict {
-        ruling: ruling(policies, plain, |policy| own(policy) && !rehearses(policy)),
-        rehearsed: policies
+    AccessDecision {
+        outcome: ruling(policies, plain, |policy| own(policy) && !rehearses(policy)),
+        dry_run: policies
             .iter()
             .any(|policy| own(policy) && rehearses(policy))
             .then(|| ruling(policies, plain, own)),
@@ -25,7 +25,7 @@ pub(super) fn decide(policies: &[Value], plain: &Plain) -> Verdict {
 }
 
 /// What those of `policies` say that count.
-fn ruling(policies: &[Value], plain: &Plain, counts: impl Fn(&Value) -> bool) -> Ruling {
+fn ruling(policies: &[Value], plain: &Plain, counts: impl Fn(&Value) -> bool) -> AccessOutcome {
     let first = |action: AccessAction, wide: bool| {
         let mut named = policies.iter().enumerate().filter(|(_, policy)| counts(policy));
         named.find_map(|(n, policy)| {
@@ -37,14 +37,14 @@ fn ruling(policies: &[Value], plain: &Plain, counts: impl Fn(&Value) -> bool) ->
     // where requests are still to come, one of them may be allowed, and one that is denied denies no other
     let opens = plain.kind == Kind::Opening;
     if !policies.iter().any(&counts) {
-        Ruling::Open
+        AccessOutcome::Open
     } else if let Some(rule) = first(AccessAction::Deny, !opens) {
-        Ruling::Denied(rule)
+        AccessOutcome::Denied(rule)
     } else if let Some(rule) = first(AccessAction::Allow, opens) {
-        Ruling::Allowed(rule)
+        AccessOutcome::Allowed(rule)
     } else {
         let counted = policies.iter().enumerate().filter(|(_, policy)| counts(policy));
-        Ruling::NotAllowed(counted.map(|(n, _)| format!("p{n}.shop").parse().unwrap()).collect())
+        AccessOutcome::NotAllowed(counted.map(|(n, _)| format!("p{n}.shop").parse().unwrap()).collect())
     }
 }
 

@@ -1,10 +1,10 @@
 //! What a gateway has may be here already, from another one of its cluster or from before it restarted.
 
 use super::*;
-use crate::peer::adopt::POOL_AFTER;
+use crate::peer::digest_sync::SHARE_SET_DELAY;
 use causeway_wire::link::ExportsDigest;
 
-fn sets(world: &World) -> Vec<*const Offers> {
+fn sets(world: &World) -> Vec<*const OfferSet> {
     let nodes = world.imports.nodes.values().map(|node| Arc::as_ptr(node.importer.offers()));
     nodes.chain([Arc::as_ptr(&world.imports.merged)]).collect()
 }
@@ -22,9 +22,9 @@ fn what_another_gateway_told_is_not_asked_for_again() {
     set(&mut world, B, &[(1, 5), (2, 5)]);
     assert_eq!(
         world.digest(B),
-        PeerDigest { verdict: DigestVerdict::InStep, adopted: true, change: ImportChange::default() }
+        DigestOutcome { action: DigestAction::InSync, adopted: true, change: ImportChange::default() }
     );
-    assert_eq!((world.imports.adopted(), world.imports.voices().count()), (1, 2));
+    assert_eq!((world.imports.adopted(), world.imports.active_nodes().count()), (1, 2));
     let sets = sets(&world);
     assert!(sets.iter().all(|set| *set == sets[0]), "one set for all: {sets:?}");
     // a delta follows from what was adopted
@@ -41,7 +41,7 @@ fn a_gateway_that_restarted_with_the_same_exports_is_not_asked() {
     world.exporters.insert(A, Exporter::new(causeway_model::Epoch(77)));
     set(&mut world, A, &[(1, 5)]);
     let said = world.digest(A);
-    assert_eq!((said.verdict, world.imports.adopted()), (DigestVerdict::InStep, 1));
+    assert_eq!((said.action, world.imports.adopted()), (DigestAction::InSync, 1));
     assert!(world.tell(A, &[(1, 6)]).changed.len() == 1 && world.held() == [(1, 6)]);
 }
 
@@ -56,7 +56,7 @@ fn what_a_voice_adopts_shows_in_the_answers() {
     // the delta to what the other gateway has is lost
     set(&mut world, A, &[(1, 5), (3, 5)]);
     let said = world.digest(A);
-    assert_eq!((said.verdict, world.held()), (DigestVerdict::InStep, vec![(1, 5), (3, 5)]));
+    assert_eq!((said.action, world.held()), (DigestAction::InSync, vec![(1, 5), (3, 5)]));
     assert_eq!(said.change.changed.len(), 2, "{:?}", said.change.changed);
 }
 
@@ -80,7 +80,7 @@ fn a_flood_of_digests_has_nobody_look_at_all_offers_each_time() {
     }
     assert!(changed <= 1, "{changed} changes in a second");
     world.pass(2);
-    assert_eq!(world.digest(A).verdict, DigestVerdict::InStep);
+    assert_eq!(world.digest(A).action, DigestAction::InSync);
     let digest = ExportsDigest { epoch: epoch(2000), ..digests[0].clone() };
     assert!(world.imports.handle_digest(world.now, B, &digest, true).adopted, "later it is looked at again");
 }
@@ -94,13 +94,13 @@ fn snapshots_come_one_after_the_other_and_nobody_waits_for_ever() {
     set(&mut world, B, &[(1, 4)]);
     let digest = world.exporters[&A].digest();
     let refused = world.imports.handle_digest(world.now, A, &digest, false);
-    assert_eq!((refused.verdict, world.imports.is_fetching(world.now)), (DigestVerdict::Wait, false));
-    assert_eq!(world.digest(A).verdict, DigestVerdict::Ask);
+    assert_eq!((refused.action, world.imports.is_fetching(world.now)), (DigestAction::Wait, false));
+    assert_eq!(world.digest(A).action, DigestAction::RequestSnapshot);
     assert!(world.imports.is_fetching(world.now));
-    assert_eq!(world.digest(B).verdict, DigestVerdict::Wait, "the other one's turn comes next");
+    assert_eq!(world.digest(B).action, DigestAction::Wait, "the other one's turn comes next");
     // the request is lost: somebody else is asked
     world.pass(2);
-    assert_eq!(world.digest(B).verdict, DigestVerdict::Ask);
+    assert_eq!(world.digest(B).action, DigestAction::RequestSnapshot);
     // parts that trickle in hold nobody up for long
     let many: Vec<(u64, u32)> = (0..3000).map(|handle| (handle, 5)).collect();
     set(&mut world, B, &many);
@@ -112,9 +112,9 @@ fn snapshots_come_one_after_the_other_and_nobody_waits_for_ever() {
         let part = causeway_wire::link::SnapshotPart { index, last: false };
         let frame = Exports { snapshot: Some(part), upserts: Vec::new(), ..first.clone() };
         world.imports.handle_exports(world.now, B, frame).unwrap();
-        match world.digest(A).verdict {
-            DigestVerdict::Ask => break,
-            verdict => assert_eq!(verdict, DigestVerdict::Wait),
+        match world.digest(A).action {
+            DigestAction::RequestSnapshot => break,
+            verdict => assert_eq!(verdict, DigestAction::Wait),
         }
         waited = world.now - begun;
         assert!(waited < Duration::from_secs(20));
@@ -132,7 +132,7 @@ fn gateways_that_agree_for_a_while_share_one_set() {
     world.tell(B, &[(1, 5), (2, 5)]);
     let distinct = |world: &World| sets(world).into_iter().collect::<BTreeSet<_>>().len();
     assert!(distinct(&world) > 1);
-    for _ in 0..POOL_AFTER.as_secs() {
+    for _ in 0..SHARE_SET_DELAY.as_secs() {
         world.digest(A);
         assert!(distinct(&world) > 1, "it may change again at once");
         world.pass(1);

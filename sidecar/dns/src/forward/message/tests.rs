@@ -1,5 +1,5 @@
 use super::*;
-use crate::question::Transport;
+use crate::question::DnsTransport;
 use hickory_proto::op::{Edns, Message, Query};
 use hickory_proto::rr::rdata::opt::EdnsOption;
 use hickory_proto::rr::rdata::{A, CNAME, NULL, SOA};
@@ -12,7 +12,7 @@ fn name(name: &str) -> Name {
     Name::from_ascii(name).unwrap()
 }
 
-fn asked(text: &str, edns: Option<u16>, transport: Transport) -> Question {
+fn asked(text: &str, edns: Option<u16>, transport: DnsTransport) -> DnsQuestion {
     let mut message = Message::new(5, MessageType::Query, OpCode::Query);
     message.add_query(Query::query(name(text), RecordType::A));
     message.metadata.recursion_desired = true;
@@ -21,7 +21,7 @@ fn asked(text: &str, edns: Option<u16>, transport: Transport) -> Question {
         edns.set_max_payload(payload).set_dnssec_ok(true);
         message.set_edns(edns);
     }
-    Question::read(&message.to_vec().unwrap(), transport).unwrap()
+    DnsQuestion::read(&message.to_vec().unwrap(), transport).unwrap()
 }
 
 fn answer(text: &str, code: ResponseCode) -> Message {
@@ -41,11 +41,11 @@ fn soa(ttl: u32, minimum: u32) -> Record {
     Record::from_rdata(name("example."), ttl, RData::SOA(soa))
 }
 
-fn read(message: &Message, question: &Question) -> Stored {
-    Stored::read(&message.to_vec().unwrap(), question, ID).unwrap()
+fn read(message: &Message, question: &DnsQuestion) -> UpstreamAnswer {
+    UpstreamAnswer::read(&message.to_vec().unwrap(), question, ID).unwrap()
 }
 
-fn written(stored: &Stored, question: &Question, age: u32) -> Message {
+fn written(stored: &UpstreamAnswer, question: &DnsQuestion, age: u32) -> Message {
     let mut out = Vec::new();
     stored.write(question, age, &mut out);
     assert!(out.len() <= usize::from(question.limit));
@@ -54,7 +54,7 @@ fn written(stored: &Stored, question: &Question, age: u32) -> Message {
 
 #[test]
 fn an_answer_is_passed_on_as_it_was_but_for_what_is_the_askers() {
-    let question = asked("wWw.Example.", Some(1232), Transport::Udp);
+    let question = asked("wWw.Example.", Some(1232), DnsTransport::Udp);
     let mut message = answer("www.example.", ResponseCode::NoError);
     message.metadata.authoritative = true;
     message.metadata.authentic_data = true;
@@ -74,7 +74,7 @@ fn an_answer_is_passed_on_as_it_was_but_for_what_is_the_askers() {
     edns.options_mut().insert(EdnsOption::Unknown(10, vec![9; 16]));
     message.set_edns(edns);
     let stored = read(&message, &question);
-    assert_eq!(stored.keep(), Duration::from_secs(30));
+    assert_eq!(stored.cache_ttl(), Duration::from_secs(30));
     let got = written(&stored, &question, 12);
     assert_eq!((got.id, got.response_code), (5, ResponseCode::NoError));
     assert!(got.recursion_desired && got.recursion_available && got.authentic_data && !got.authoritative);
@@ -90,7 +90,7 @@ fn an_answer_is_passed_on_as_it_was_but_for_what_is_the_askers() {
 
 #[test]
 fn the_code_of_edns_is_kept() {
-    let question = asked("a.example.", Some(1232), Transport::Udp);
+    let question = asked("a.example.", Some(1232), DnsTransport::Udp);
     let mut message = answer("a.example.", ResponseCode::BADCOOKIE);
     message.set_edns(Edns::new());
     let stored = read(&message, &question);
@@ -103,7 +103,7 @@ fn an_answer_that_is_too_long_is_cut_to_what_fits() {
     let mut message = answer("a.example.", ResponseCode::NoError);
     message.add_answers((0..100).map(|n| address("a.example.", 60, n)));
     for (edns, udp) in [(None, true), (Some(4096), true), (Some(4096), false)] {
-        let transport = if udp { Transport::Udp } else { Transport::Tcp };
+        let transport = if udp { DnsTransport::Udp } else { DnsTransport::Tcp };
         let question = asked("a.example.", edns, transport);
         let got = written(&read(&message, &question), &question, 0);
         let fits = if udp { usize::from(question.limit) / 20 } else { 100 };
@@ -117,7 +117,7 @@ fn what_is_additional_is_left_out_without_a_word() {
     let mut message = answer("a.example.", ResponseCode::NoError);
     message.add_answer(address("a.example.", 60, 1));
     message.add_additionals((0..100).map(|n| address("b.example.", 60, n)));
-    let question = asked("a.example.", None, Transport::Udp);
+    let question = asked("a.example.", None, DnsTransport::Udp);
     let got = written(&read(&message, &question), &question, 0);
     assert_eq!((got.truncation, got.answers.len()), (false, 1));
     assert!((20..100).contains(&got.additionals.len()), "{}", got.additionals.len());
@@ -125,8 +125,8 @@ fn what_is_additional_is_left_out_without_a_word() {
 
 #[test]
 fn it_is_kept_for_as_long_as_its_records_say() {
-    let question = asked("a.example.", None, Transport::Udp);
-    let keep = |message: &Message| read(message, &question).keep().as_secs();
+    let question = asked("a.example.", None, DnsTransport::Udp);
+    let keep = |message: &Message| read(message, &question).cache_ttl().as_secs();
     let none = answer("a.example.", ResponseCode::NoError);
     assert_eq!(keep(&none), 0, "no answer, and no word of how long that holds");
     let mut absent = answer("a.example.", ResponseCode::NXDomain);
@@ -150,23 +150,25 @@ fn it_is_kept_for_as_long_as_its_records_say() {
 
 #[test]
 fn what_does_not_answer_the_question_is_refused() {
-    let question = asked("a.example.", None, Transport::Udp);
+    let question = asked("a.example.", None, DnsTransport::Udp);
     let good = answer("A.EXAMPLE.", ResponseCode::NoError);
     let bytes = |message: &Message| message.to_vec().unwrap();
-    assert!(Stored::read(&bytes(&good), &question, ID).is_ok());
-    assert!(Stored::read(&bytes(&good), &question, ID + 1).is_err());
-    assert!(Stored::read(&bytes(&answer("b.example.", ResponseCode::NoError)), &question, ID).is_err());
+    assert!(UpstreamAnswer::read(&bytes(&good), &question, ID).is_ok());
+    assert!(UpstreamAnswer::read(&bytes(&good), &question, ID + 1).is_err());
+    assert!(
+        UpstreamAnswer::read(&bytes(&answer("b.example.", ResponseCode::NoError)), &question, ID).is_err()
+    );
     let mut other = good.clone();
     other.queries[0].query_type = RecordType::AAAA;
-    assert!(Stored::read(&bytes(&other), &question, ID).is_err());
+    assert!(UpstreamAnswer::read(&bytes(&other), &question, ID).is_err());
     let mut query = good.clone();
     query.metadata.message_type = MessageType::Query;
-    assert!(Stored::read(&bytes(&query), &question, ID).is_err());
+    assert!(UpstreamAnswer::read(&bytes(&query), &question, ID).is_err());
     let mut bare = good;
     bare.queries.clear();
-    assert!(Stored::read(&bytes(&bare), &question, ID).is_err());
+    assert!(UpstreamAnswer::read(&bytes(&bare), &question, ID).is_err());
     bare.metadata.response_code = ResponseCode::Refused;
-    let refused = Stored::read(&bytes(&bare), &question, ID).unwrap();
+    let refused = UpstreamAnswer::read(&bytes(&bare), &question, ID).unwrap();
     assert_eq!(written(&refused, &question, 0).queries.len(), 1);
 }
 
@@ -177,7 +179,7 @@ proptest! {
         cut in 0usize..200,
         age in any::<u32>(),
     ) {
-        let question = asked("a.example.", Some(1232), Transport::Udp);
+        let question = asked("a.example.", Some(1232), DnsTransport::Udp);
         let mut message = answer("a.example.", ResponseCode::NoError);
         message.add_answer(address("a.example.", 60, 1)).add_authority(soa(3, 3)).set_edns(Edns::new());
         let mut packet = message.to_vec().unwrap();
@@ -185,7 +187,7 @@ proptest! {
             if let Some(slot) = packet.get_mut(at) { *slot = byte; }
         }
         packet.truncate(packet.len().saturating_sub(cut / 2));
-        if let Ok(stored) = Stored::read(&packet, &question, ID) {
+        if let Ok(stored) = UpstreamAnswer::read(&packet, &question, ID) {
             let mut out = Vec::new();
             stored.write(&question, age, &mut out);
             prop_assert!(out.len() <= usize::from(question.limit));
@@ -195,7 +197,7 @@ proptest! {
 
     #[test]
     fn bytes_never_panic(packet in proptest::collection::vec(any::<u8>(), 0..300)) {
-        let question = asked("a.example.", None, Transport::Udp);
-        let _ = Stored::read(&packet, &question, ID);
+        let question = asked("a.example.", None, DnsTransport::Udp);
+        let _ = UpstreamAnswer::read(&packet, &question, ID);
     }
 }

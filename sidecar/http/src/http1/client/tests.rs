@@ -24,16 +24,16 @@ async fn only_what_never_came_is_sent_again() {
     }
     drop(application);
     tcp.write_all(b"ends").await.unwrap();
-    let end = AppError::One(ErrorKind::UnexpectedEof.into());
-    assert!(came_too_late(&end, &tcp, 4), "a request that began with the last four bytes");
-    assert!(!came_too_late(&end, &tcp, 10), "the application has read some of this one");
+    let end = AppError::Http1(ErrorKind::UnexpectedEof.into());
+    assert!(closed_before_request(&end, &tcp, 4), "a request that began with the last four bytes");
+    assert!(!closed_before_request(&end, &tcp, 10), "the application has read some of this one");
 }
 
 #[tokio::test]
 async fn the_body_of_a_post_that_came_after_the_end_is_given_back() {
     let (tcp, mut application) = connected().await;
-    let mut connection = Connection::new(tcp, ());
-    let early = EarlyAnswers::default();
+    let mut connection = Http1Connection::new(tcp, ());
+    let early = InterimResponses::default();
     let answering = async {
         assert!(application.read(&mut [0; 4096]).await.unwrap() > 0);
         application.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
@@ -41,7 +41,7 @@ async fn the_body_of_a_post_that_came_after_the_end_is_given_back() {
     let request = Request::get("/").body(Empty::<Bytes>::new()).unwrap();
     let (answered, ()) = tokio::join!(connection.send(request, &early), answering);
     drop(answered.unwrap());
-    assert!(connection.is_free().await);
+    assert!(connection.wait_until_reusable().await);
     drop(application);
     let request = Request::post("/").body(Full::new(Bytes::from("pay"))).unwrap();
     let unanswered = connection.send(request, &early).await.unwrap_err();
@@ -51,7 +51,7 @@ async fn the_body_of_a_post_that_came_after_the_end_is_given_back() {
 #[tokio::test]
 async fn a_post_without_a_body_says_so() {
     let (tcp, mut application) = connected().await;
-    let mut connection = Connection::new(tcp, ());
+    let mut connection = Http1Connection::new(tcp, ());
     let answering = tokio::spawn(async move {
         let mut asked = vec![0; 4096];
         let count = application.read(&mut asked).await.unwrap();
@@ -59,7 +59,7 @@ async fn a_post_without_a_body_says_so() {
         String::from_utf8(asked[..count].to_vec()).unwrap()
     });
     let request = Request::post("/").body(Empty::<Bytes>::new()).unwrap();
-    let response = connection.send(request, &EarlyAnswers::default()).await.unwrap();
+    let response = connection.send(request, &InterimResponses::default()).await.unwrap();
     assert_eq!(response.status(), StatusCode::NO_CONTENT);
     assert_eq!(answering.await.unwrap(), "POST / HTTP/1.1\r\ncontent-length: 0\r\n\r\n");
 }
@@ -68,7 +68,7 @@ async fn a_post_without_a_body_says_so() {
 async fn a_connection_whose_half_was_closed_takes_no_other_request() {
     for closes in [false, true] {
         let (tcp, mut application) = connected().await;
-        let mut connection = Connection::new(tcp, ());
+        let mut connection = Http1Connection::new(tcp, ());
         let answering = tokio::spawn(async move {
             assert!(application.read(&mut [0; 4096]).await.unwrap() > 0);
             application.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
@@ -76,11 +76,11 @@ async fn a_connection_whose_half_was_closed_takes_no_other_request() {
         });
         let half = connection.half_close();
         let request = Request::get("/").body(Empty::<Bytes>::new()).unwrap();
-        connection.send(request, &EarlyAnswers::default()).await.unwrap();
+        connection.send(request, &InterimResponses::default()).await.unwrap();
         if closes {
             half.after_request().await;
         }
-        assert_eq!(connection.is_free().await, !closes);
+        assert_eq!(connection.wait_until_reusable().await, !closes);
         drop(answering.await.unwrap());
     }
 }

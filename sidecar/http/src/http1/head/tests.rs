@@ -3,17 +3,17 @@ use proptest::prelude::*;
 
 const GET: &str = "GET / HTTP/1.1\r\nhost: a\r\n";
 
-fn read(text: &str) -> Result<Option<Head<Request<()>>>, Invalid> {
+fn read(text: &str) -> Result<Option<Http1Head<Request<()>>>, Http1ParseError> {
     request(&mut text.into())
 }
 
-fn read_response(method: &Method, text: &str) -> Result<Head<Response<()>>, Invalid> {
+fn read_response(method: &Method, text: &str) -> Result<Http1Head<Response<()>>, Http1ParseError> {
     response(&mut text.into(), method).map(Option::unwrap)
 }
 
 #[test]
 fn a_request_says_where_its_body_ends() {
-    use Framing::{Chunked, Empty, Length};
+    use BodyFraming::{Chunked, Empty, Length};
     for (fields, expected) in [
         ("", Ok((Empty, true))),
         ("connection: close\r\n", Ok((Empty, false))),
@@ -37,7 +37,7 @@ fn a_request_says_where_its_body_ends() {
         ("x: y\r\n content-length: 5\r\n", Err("bad-request")),
     ] {
         let head = read(&format!("{GET}{fields}\r\n")).map(Option::unwrap);
-        let head = head.map(|head| (head.framing, head.keeps)).map_err(Invalid::reason);
+        let head = head.map(|head| (head.framing, head.keep_alive)).map_err(Http1ParseError::reason);
         assert_eq!(head, expected, "{fields}");
     }
 }
@@ -58,7 +58,7 @@ fn a_target_is_passed_on_as_it_is_written() {
         ("http://b/c", "http://b/c", None),
     ] {
         let head = read(&format!("OPTIONS {target} HTTP/1.1\r\n\r\n")).unwrap().unwrap();
-        let said = head.message.extensions().get::<Written>().map(|Written(text)| text.clone());
+        let said = head.message.extensions().get::<RawTarget>().map(|RawTarget(text)| text.clone());
         assert_eq!(
             (head.message.uri().to_string().as_str(), said.as_deref()),
             (seen, written.map(str::as_bytes))
@@ -81,14 +81,14 @@ fn a_message_is_read_when_it_is_whole() {
 #[test]
 fn a_header_has_bounds() {
     let fields = |count: usize| format!("{GET}{}\r\n", "x: y\r\n".repeat(count - 1));
-    assert_eq!(read(&fields(MAX_FIELDS)).unwrap().unwrap().message.headers().len(), MAX_FIELDS);
-    assert_eq!(read(&fields(MAX_FIELDS + 1)).unwrap_err(), Invalid::TooManyFields);
-    assert_eq!(read(&format!("{GET}x: {}", "y".repeat(MAX_HEAD))).unwrap_err(), Invalid::TooLong);
+    assert_eq!(read(&fields(MAX_HEADER_COUNT)).unwrap().unwrap().message.headers().len(), MAX_HEADER_COUNT);
+    assert_eq!(read(&fields(MAX_HEADER_COUNT + 1)).unwrap_err(), Http1ParseError::TooManyHeaders);
+    assert_eq!(read(&format!("{GET}x: {}", "y".repeat(MAX_HEAD))).unwrap_err(), Http1ParseError::TooLong);
 }
 
 #[test]
 fn a_response_says_where_its_body_ends() {
-    use Framing::{Chunked, Empty, Length, UntilClose};
+    use BodyFraming::{Chunked, Empty, Length, UntilClose};
     for (method, status, fields, expected) in [
         (Method::GET, "200 OK", "content-length: 5\r\n", (Length(5), true)),
         (Method::HEAD, "200 OK", "content-length: 5\r\n", (Empty, true)),
@@ -102,7 +102,7 @@ fn a_response_says_where_its_body_ends() {
         (Method::GET, "200 OK", "transfer-encoding: identity\r\ncontent-length: 5\r\n", (Length(5), true)),
     ] {
         let head = read_response(&method, &format!("HTTP/1.1 {status}\r\n{fields}\r\n")).unwrap();
-        assert_eq!((head.framing, head.keeps), expected, "{method} {status} {fields}");
+        assert_eq!((head.framing, head.keep_alive), expected, "{method} {status} {fields}");
     }
 }
 

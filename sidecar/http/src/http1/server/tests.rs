@@ -13,7 +13,7 @@ async fn client() -> TcpStream {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (tcp, _) = listener.accept().await.unwrap();
-    tokio::spawn(serve(Arc::new(tcp), pending(), |request, client: Client| async move {
+    tokio::spawn(serve(Arc::new(tcp), pending(), |request, client: Http1Requester| async move {
         let path = request.uri().path().to_owned();
         if path == "/read" {
             let (status, fields) = (StatusCode::CONTINUE, http::HeaderMap::new());

@@ -10,7 +10,7 @@ pub(crate) fn check(world: &World) -> Verdict {
             let cap = world.cap(gateway.cluster, *cluster);
             let held = peer.imports.len();
             // gateways of the peer may disagree for a while, and each has a copy of its own
-            if held > cap * peer.imports.voices().count().max(1) {
+            if held > cap * peer.imports.active_nodes().count().max(1) {
                 return Err(broken(format!(
                     "gateway {} holds {held} imports, the cap is {cap}",
                     gateway.node

@@ -3,7 +3,7 @@
 
 use super::{Invariant, Verdict, Violation};
 use crate::world::{PER_CLUSTER, Peer, World};
-use causeway_federation::{DigestVerdict, Exporter};
+use causeway_federation::{DigestAction, Exporter};
 use causeway_model::{Epoch, ServiceHandle};
 use causeway_wire::view::ExportSummary;
 use std::collections::BTreeMap;
@@ -34,14 +34,14 @@ fn check_content(peer: &Peer, truth: &BTreeMap<ServiceHandle, ExportSummary>, wh
 
 fn check_digests(world: &World, (here, there): (usize, usize), peer: &Peer, whom: &str) -> Verdict {
     let verdicts: Vec<_> = peer.verdicts.values().collect();
-    if verdicts.len() != PER_CLUSTER || verdicts.iter().any(|verdict| **verdict != DigestVerdict::InStep) {
+    if verdicts.len() != PER_CLUSTER || verdicts.iter().any(|verdict| **verdict != DigestAction::InSync) {
         let (held, capped) = (peer.imports.len(), peer.imports.is_over_cap());
         return Err(broken(format!(
             "{whom}: the last digests came to {:?}; {held} held, over the cap: {capped}",
             peer.verdicts
         )));
     }
-    if peer.imports.voices().count() != PER_CLUSTER {
+    if peer.imports.active_nodes().count() != PER_CLUSTER {
         return Err(broken(format!("{whom}: not all gateways speak")));
     }
     let mut mirror = Exporter::new(Epoch(1));

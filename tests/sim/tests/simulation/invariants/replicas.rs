@@ -3,7 +3,7 @@
 use super::{Invariant, Verdict, Violation};
 use crate::oracle::History;
 use crate::world::World;
-use causeway_catalog::{Applied, Command};
+use causeway_catalog::{AppliedCommand, Command};
 use causeway_model::Revision;
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ fn broken(what: String) -> Violation {
 pub(crate) fn check_entry(
     history: &History,
     revision: Revision,
-    entry: Option<(&Arc<Command>, &Applied)>,
+    entry: Option<(&Arc<Command>, &AppliedCommand)>,
 ) -> Verdict {
     let other = history.applied.get(&revision).map(|(command, applied)| (command, applied));
     if other == entry {
@@ -25,7 +25,11 @@ pub(crate) fn check_entry(
 }
 
 /// The first replica that applied a command answered as the reference did.
-pub(crate) fn check_answer(revision: Revision, expected: &Applied, answer: &Applied) -> Verdict {
+pub(crate) fn check_answer(
+    revision: Revision,
+    expected: &AppliedCommand,
+    answer: &AppliedCommand,
+) -> Verdict {
     if expected == answer {
         return Ok(());
     }

@@ -3,7 +3,7 @@
 use super::{Invariant, Verdict, Violation};
 use crate::oracle::History;
 use crate::world::World;
-use causeway_catalog::Event;
+use causeway_catalog::CatalogEvent;
 use causeway_model::Revision;
 
 /// A watcher that had seen everything up to `from` was told `told`, and goes on from `to`.
@@ -11,7 +11,7 @@ pub(crate) fn check_deltas(
     watcher: usize,
     history: &History,
     (from, to): (Revision, Revision),
-    told: &[(Revision, Event)],
+    told: &[(Revision, CatalogEvent)],
 ) -> Verdict {
     let after = Revision(from.0 + 1);
     let truth = history.applied.range(after..=to.max(after)).take_while(|(revision, _)| **revision <= to);

@@ -7,7 +7,7 @@ use super::{Addr, World};
 use crate::coverage::Sometimes;
 use causeway_federation::ExportCursor;
 use causeway_model::{Epoch, Revision};
-use causeway_presence::Message;
+use causeway_presence::PresenceMessage;
 use causeway_wire::link::{Exports, ExportsDigest};
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ const KEEPALIVE: Duration = Duration::from_secs(1);
 pub(crate) enum Frame {
     Keepalive,
     Close,
-    Rows(Message),
+    Rows(PresenceMessage),
     Hello(Option<(Epoch, Revision)>),
     Exports(Exports),
     Digest(ExportsDigest),

@@ -2,9 +2,9 @@
 
 use super::{Addr, World};
 use crate::sabotage::Sabotage;
-use causeway_catalog::{Catalog, Service};
+use causeway_catalog::{Catalog, ServiceRecord};
 use causeway_model::{ClusterName, Health, Locality, ServiceHandle};
-use causeway_presence::{Presence, Row};
+use causeway_presence::{PresenceTracker, WorkloadRow};
 use causeway_wire::view::ExportSummary;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -53,7 +53,7 @@ impl World {
         if catalog.link_by_id(self.clusters[to].id).is_none() {
             return Exports::new();
         }
-        let rows = |service: &Service| {
+        let rows = |service: &ServiceRecord| {
             let of_cluster = self.workloads.values().filter(|workload| workload.cluster == of);
             let serving = of_cluster.filter(|workload| workload.row.service(&service.name).is_some());
             serving.map(|workload| workload.row.clone()).collect::<Vec<_>>()
@@ -62,7 +62,7 @@ impl World {
     }
 }
 
-fn exports(catalog: &Catalog, presence: &Presence, to: &ClusterName) -> Exports {
+fn exports(catalog: &Catalog, presence: &PresenceTracker, to: &ClusterName) -> Exports {
     sum_up(catalog, to, |service| {
         summary_of(service, presence.endpoints(&service.name).map(std::sync::Arc::as_ref))
     })
@@ -71,7 +71,7 @@ fn exports(catalog: &Catalog, presence: &Presence, to: &ClusterName) -> Exports 
 fn sum_up(
     catalog: &Catalog,
     to: &ClusterName,
-    summary: impl Fn(&Service) -> ExportSummary,
+    summary: impl Fn(&ServiceRecord) -> ExportSummary,
 ) -> BTreeMap<ServiceHandle, ExportSummary> {
     let services =
         catalog.exports_to(to).filter_map(|export| Some((export.handle, catalog.service(&export.service)?)));
@@ -79,7 +79,7 @@ fn sum_up(
     ready.map(|(handle, service)| (handle, ExportSummary { handle, ..summary(service) })).collect()
 }
 
-fn summary_of<'a>(service: &Service, rows: impl Iterator<Item = &'a Row>) -> ExportSummary {
+fn summary_of<'a>(service: &ServiceRecord, rows: impl Iterator<Item = &'a WorkloadRow>) -> ExportSummary {
     let (mut healthy, mut total) = (0, 0);
     let mut localities: BTreeMap<Locality, u32> = BTreeMap::new();
     for row in rows {

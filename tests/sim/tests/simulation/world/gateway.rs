@@ -7,9 +7,9 @@ use crate::coverage::Sometimes;
 use crate::invariants::reattached;
 use crate::sabotage::Sabotage;
 use causeway_catalog::{Catalog, EventLog};
-use causeway_federation::{DigestVerdict, Exporter, ImportChange, PeerImports};
+use causeway_federation::{DigestAction, Exporter, ImportChange, PeerImports};
 use causeway_model::{Epoch, NodeId, Revision};
-use causeway_presence::{Event, Incarnation, Presence, PresenceConfig};
+use causeway_presence::{Incarnation, PresenceConfig, PresenceEvent, PresenceTracker};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -56,7 +56,7 @@ pub(crate) struct Process {
     pub(crate) member: Member,
     pub(crate) catalog: Catalog,
     pub(crate) events: EventLog,
-    pub(crate) presence: Presence,
+    pub(crate) presence: PresenceTracker,
     pub(crate) incarnation: Incarnation,
     pub(crate) peers: BTreeMap<usize, Peer>,
     pub(crate) catalog_changed: bool,
@@ -70,7 +70,7 @@ pub(crate) struct Process {
 pub(crate) struct Peer {
     pub(crate) exporter: Exporter,
     pub(crate) imports: PeerImports,
-    pub(crate) verdicts: BTreeMap<NodeId, DigestVerdict>,
+    pub(crate) verdicts: BTreeMap<NodeId, DigestAction>,
     /// The gateways of whose exports something was kept from us.
     pub(crate) spoilt: BTreeSet<NodeId>,
     /// What was told last, in worlds that forget to take it back.
@@ -102,7 +102,7 @@ impl World {
             member: Member::new(now),
             catalog: Catalog::new(),
             events: EventLog::new(Revision(0)),
-            presence: Presence::new(gateway.node, Incarnation(incarnation), config, now),
+            presence: PresenceTracker::new(gateway.node, Incarnation(incarnation), config, now),
             incarnation: Incarnation(incarnation),
             peers: BTreeMap::new(),
             catalog_changed: true,
@@ -172,13 +172,13 @@ impl World {
         while let Some(event) = self.process(at).presence.poll_event() {
             self.trace(|| format!("gateway {at}: {event:?}"));
             match event {
-                Event::Gone(id) => {
+                PresenceEvent::Gone(id) => {
                     let checked = reattached::check_gone(self, at, id);
                     self.settle(checked);
                     self.note_gone(id);
                 }
-                Event::ServiceChanged(_) => self.process(at).exports_changed = true,
-                Event::Up(_) | Event::Changed(_) => {}
+                PresenceEvent::ServiceChanged(_) => self.process(at).exports_changed = true,
+                PresenceEvent::Up(_) | PresenceEvent::Changed(_) => {}
             }
         }
         self.speak_to_siblings(at);

@@ -4,7 +4,7 @@ use super::conns::Frame;
 use super::{Addr, Peer, World};
 use crate::coverage::Sometimes;
 use crate::sabotage::Sabotage;
-use causeway_federation::{DIGEST_INTERVAL, DigestVerdict, ExportCursor, ImportRules};
+use causeway_federation::{DIGEST_INTERVAL, DigestAction, ExportCursor, ImportRules};
 use causeway_model::{Epoch, NodeId, Revision};
 use causeway_wire::link::{Exports, ExportsDigest};
 use std::time::Duration;
@@ -82,7 +82,7 @@ impl World {
         let (now, (at, _, cluster)) = (self.now, self.ends(conn, side));
         let process = self.gateways[at].process.as_mut().unwrap();
         let Some(peer) = process.peers.get_mut(&cluster) else { return };
-        let change = peer.imports.handle_heard(now);
+        let change = peer.imports.handle_activity(now);
         peer.learn(&change, &mut self.seen);
         match frame {
             Frame::Hello(have) => self.greeted(conn, side, have),
@@ -123,7 +123,7 @@ impl World {
         let peer = process.peers.get_mut(&cluster).unwrap();
         match peer.imports.handle_exports(now, node, exports) {
             Ok(change) => peer.learn(&change, &mut self.seen),
-            Err(error) if error.ask() => self.ask(conn, side),
+            Err(error) if error.needs_snapshot() => self.ask(conn, side),
             Err(_) => {}
         }
     }
@@ -140,13 +140,13 @@ impl World {
             self.seen.note(Sometimes::ExportsAdopted);
         }
         peer.learn(&said.change, &mut self.seen);
-        peer.verdicts.insert(node, said.verdict);
-        if said.verdict == DigestVerdict::InStep && peer.spoilt.remove(&node) {
+        peer.verdicts.insert(node, said.action);
+        if said.action == DigestAction::InSync && peer.spoilt.remove(&node) {
             self.seen.note(Sometimes::MismatchHealed);
         }
-        if said.verdict == DigestVerdict::Ask {
+        if said.action == DigestAction::RequestSnapshot {
             self.ask(conn, side);
-        } else if said.verdict == DigestVerdict::InStep
+        } else if said.action == DigestAction::InSync
             && (!std::mem::replace(&mut self.end(conn, side).have_said, true) || said.adopted)
         {
             self.send(conn, side, Frame::Have((digest.epoch, digest.revision)));

@@ -3,7 +3,7 @@
 use super::conns::Frame;
 use super::{Addr, World};
 use crate::coverage::Sometimes;
-use causeway_presence::Message;
+use causeway_presence::PresenceMessage;
 
 impl World {
     pub(crate) fn sibling_opened(&mut self, conn: usize, side: usize) {
@@ -22,10 +22,10 @@ impl World {
         }
     }
 
-    pub(crate) fn sibling_heard(&mut self, conn: usize, side: usize, message: Message) {
+    pub(crate) fn sibling_heard(&mut self, conn: usize, side: usize, message: PresenceMessage) {
         let [at, peer] = [side, 1 - side].map(|side| self.conn(conn).ends[side].addr);
         let (now, node) = (self.now, self.gateways[peer].node);
-        if matches!(message, Message::Hello { .. }) {
+        if matches!(message, PresenceMessage::Hello { .. }) {
             self.supersede(at, peer, self.conn(conn).ends[1 - side].process);
         }
         let presence = &mut self.process(at).presence;

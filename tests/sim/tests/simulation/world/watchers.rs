@@ -4,7 +4,7 @@ use super::{Addr, Arrival, World};
 use crate::coverage::Sometimes;
 use crate::invariants::{revisions, watches};
 use crate::sabotage::Sabotage;
-use causeway_catalog::{Event, Replay};
+use causeway_catalog::{CatalogEvent, EventReplay};
 use causeway_model::{Revision, ServiceName};
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -33,7 +33,7 @@ struct Session {
 
 /// What a replica sends.
 pub(crate) enum Delivery {
-    Deltas { upto: Revision, events: Vec<(Revision, Event)> },
+    Deltas { upto: Revision, events: Vec<(Revision, CatalogEvent)> },
     Snapshot { at: Revision, services: BTreeSet<ServiceName> },
 }
 
@@ -111,9 +111,9 @@ impl World {
         }
     }
 
-    fn delivery(&mut self, at: Addr, latest: Revision, replay: Replay, resumed: bool) -> Delivery {
+    fn delivery(&mut self, at: Addr, latest: Revision, replay: EventReplay, resumed: bool) -> Delivery {
         match replay {
-            Replay::Snapshot => {
+            EventReplay::Snapshot => {
                 if resumed {
                     self.seen.note(Sometimes::WatchResumedBySnapshot);
                 }
@@ -121,7 +121,7 @@ impl World {
                 let services = catalog.services().map(|service| service.name.clone()).collect();
                 Delivery::Snapshot { at: catalog.revision(), services }
             }
-            Replay::Deltas(mut events) => {
+            EventReplay::Deltas(mut events) => {
                 if resumed {
                     self.seen.note(Sometimes::WatchResumedByDeltas);
                 }
@@ -161,11 +161,11 @@ impl World {
 }
 
 impl Watcher {
-    fn follow(&mut self, events: &[(Revision, Event)]) {
+    fn follow(&mut self, events: &[(Revision, CatalogEvent)]) {
         for (_, event) in events {
             match event {
-                Event::ServiceChanged(name) => _ = self.services.insert(name.clone()),
-                Event::ServiceRemoved(name) => _ = self.services.remove(name),
+                CatalogEvent::ServiceChanged(name) => _ = self.services.insert(name.clone()),
+                CatalogEvent::ServiceRemoved(name) => _ = self.services.remove(name),
                 _ => {}
             }
         }

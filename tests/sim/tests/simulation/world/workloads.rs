@@ -6,7 +6,7 @@ use crate::coverage::Sometimes;
 use crate::invariants::reattached::{CALM, GRACE};
 use crate::sabotage::Sabotage;
 use causeway_model::{Health, Locality, WorkloadId};
-use causeway_presence::{Row, ServedService};
+use causeway_presence::{WorkloadRow, WorkloadService};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -28,7 +28,7 @@ pub(crate) struct Lost {
 
 pub(crate) struct Workload {
     pub(crate) cluster: usize,
-    pub(crate) row: Row,
+    pub(crate) row: WorkloadRow,
     pub(crate) homes: BTreeMap<Addr, Home>,
     pub(crate) lost: Option<Lost>,
     next_probe: Instant,
@@ -51,12 +51,12 @@ impl World {
         let services: BTreeSet<u64> = (0..2).map(|_| self.rng.below(facts::SERVICES)).collect();
         let account = self.rng.below(3);
         let zone = if self.rng.percent(50) { "a" } else { "b" };
-        let served = |n: u64| ServedService {
+        let served = |n: u64| WorkloadService {
             name: facts::service(n),
             ports: facts::ports(),
             health: Health::Healthy,
         };
-        let row = Row {
+        let row = WorkloadRow {
             workload: id,
             identity: facts::identity(cluster, account),
             services: services.into_iter().map(served).collect(),
@@ -160,7 +160,7 @@ impl World {
                 self.undead.push((at, id));
             }
             if goodbye && self.gateways[at].runs() && self.process_id(at) == Some(home.process) {
-                self.process(at).presence.handle_goodbye(now, id);
+                self.process(at).presence.handle_deregister(now, id);
             }
         }
     }

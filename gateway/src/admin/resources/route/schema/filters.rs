@@ -1,10 +1,10 @@
 //! Filters.
 
-use super::{about, backend, field, list, mapping, number, one_of, text, usually};
+use super::{backend, list, mapping, named_match, number, one_of, text, with_default, with_description};
 use serde_json::{Map, Value, json};
 
 /// One of those that a rule can have.
-pub(super) fn of_rule() -> Value {
+pub(super) fn rule_filter() -> Value {
     filter(&[
         ("RequestHeaderModifier", "requestHeaderModifier", headers("Headers of the request.")),
         ("ResponseHeaderModifier", "responseHeaderModifier", headers("Headers of the answer.")),
@@ -17,7 +17,7 @@ pub(super) fn of_rule() -> Value {
 }
 
 /// One of those that a backend can have.
-pub(super) fn of_backend() -> Value {
+pub(super) fn backend_filter() -> Value {
     filter(&[
         ("RequestHeaderModifier", "requestHeaderModifier", headers("Headers of the request.")),
         ("ResponseHeaderModifier", "responseHeaderModifier", headers("Headers of the answer.")),
@@ -31,7 +31,7 @@ fn filter(kinds: &[(&str, &str, Value)]) -> Value {
     let types: Vec<&str> = kinds.iter().map(|(name, ..)| *name).collect();
     let mut fields = Map::from_iter([(
         "type".to_owned(),
-        about(one_of(&types), "Which field follows; it may be left out."),
+        with_description(one_of(&types), "Which field follows; it may be left out."),
     )]);
     fields.extend(kinds.iter().map(|(_, field, schema)| ((*field).to_owned(), schema.clone())));
     mapping(&[], fields.into())
@@ -39,7 +39,7 @@ fn filter(kinds: &[(&str, &str, Value)]) -> Value {
 
 fn rewrite() -> Value {
     let fields = json!({ "hostname": text("host name"), "path": path() });
-    about(mapping(&[], fields), "Another host or path for the server.")
+    with_description(mapping(&[], fields), "Another host or path for the server.")
 }
 
 fn cors() -> Value {
@@ -49,9 +49,9 @@ fn cors() -> Value {
         "allowHeaders": list(text("header name"), 0, 64, "Headers that they may send; * for all."),
         "exposeHeaders": list(text("header name"), 0, 64, "Headers of answers that they may read; * for all."),
         "allowCredentials": { "type": "boolean", "default": false, "description": "Whether cookies may go along." },
-        "maxAge": usually(number("seconds", 1, i32::MAX as u32), json!(5), "How long browsers may remember this."),
+        "maxAge": with_default(number("seconds", 1, i32::MAX as u32), json!(5), "How long browsers may remember this."),
     });
-    about(
+    with_description(
         mapping(&[], fields),
         "What browsers are told of scripts from elsewhere. Their questions are answered here.",
     )
@@ -64,7 +64,7 @@ fn headers(description: &str) -> Value {
         "add": list(pair(), 0, 16, "Beside what was there."),
         "remove": list(text("header name"), 0, 16, "What is taken away."),
     });
-    about(mapping(&[], fields), description)
+    with_description(mapping(&[], fields), description)
 }
 
 fn path() -> Value {
@@ -82,32 +82,37 @@ fn redirect() -> Value {
         "hostname": text("host name"),
         "path": path(),
         "port": number("port", 1, 65_535),
-        "statusCode": usually(status, json!(302), "The status of the answer."),
+        "statusCode": with_default(status, json!(302), "The status of the answer."),
     });
-    about(
+    with_description(
         mapping(&[], fields),
         "An answer that sends the client elsewhere; what is left out stays as it was asked for.",
     )
 }
 
 fn mirror() -> Value {
-    let fields = json!({ "backendRef": backend(), "percent": share() });
-    about(mapping(&["backendRef"], fields), "A copy of requests, whose answers nobody sees. There may be 4.")
+    let fields = json!({ "backendRef": backend(), "percent": percent() });
+    with_description(
+        mapping(&["backendRef"], fields),
+        "A copy of requests, whose answers nobody sees. There may be 4.",
+    )
 }
 
 fn fault() -> Value {
-    let delay = mapping(&["duration"], json!({ "percent": share(), "duration": text("duration") }));
+    let delay = mapping(&["duration"], json!({ "percent": percent(), "duration": text("duration") }));
     let status = number("HTTP status", 400, 599);
-    let abort =
-        mapping(&[], json!({ "percent": share(), "statusCode": status, "grpcStatus": text("gRPC status") }));
+    let abort = mapping(
+        &[],
+        json!({ "percent": percent(), "statusCode": status, "grpcStatus": text("gRPC status") }),
+    );
     let fields = json!({
-        "delay": about(delay, "Requests that wait before they go on."),
-        "abort": about(abort, "Requests that are answered with an error."),
-        "headers": list(field(), 0, 16, "Only requests with all of these headers are troubled."),
+        "delay": with_description(delay, "Requests that wait before they go on."),
+        "abort": with_description(abort, "Requests that are answered with an error."),
+        "headers": list(named_match(), 0, 16, "Only requests with all of these headers are troubled."),
     });
-    about(mapping(&[], fields), "Trouble made on purpose.")
+    with_description(mapping(&[], fields), "Trouble made on purpose.")
 }
 
-fn share() -> Value {
+fn percent() -> Value {
     json!({ "type": "number", "title": "percent", "minimum": 0, "maximum": 100, "default": 100 })
 }

@@ -1,7 +1,7 @@
 //! Which rule a request gets, against the Gateway API's text read off one line after the other.
 
 use super::*;
-use causeway_model::route::{MethodMatch, PathMatch, Test};
+use causeway_model::route::{MethodMatch, PathMatch, ValueMatch};
 use proptest::prelude::*;
 
 #[test]
@@ -27,7 +27,7 @@ fn the_better_match_counts_wherever_it_stands() {
     let asked = request("POST /a/b?q=1&r=2", &[("x", "1"), ("y", "2"), GRPC]);
     for (worse, better) in pairs {
         let rules = |first: &Value, second: &Value| json!([{ "matches": [first] }, { "matches": [second] }]);
-        let place = |rules: &Value| routes(rules).choose(&asked).unwrap().rule.id().place;
+        let place = |rules: &Value| routes(rules).match_request(&asked).unwrap().rule.id().index;
         let places = (place(&rules(&worse, &better)), place(&rules(&better, &worse)));
         assert_eq!(places, (1, 0), "{worse} {better}");
         assert_eq!(place(&rules(&better, &better)), 0, "of equal ones the first");
@@ -47,15 +47,16 @@ fn the_longer_host_counts_and_then_the_older_route() {
     let routes = compiled(&specs).unwrap();
     let rows = [("x.a.b.example", "r3"), ("y.a.b.example", "r2"), ("a.b.example", "r1"), ("b.example", "r0")];
     for (host, expected) in rows {
-        let chosen = routes.choose(&request("GET /", &[("host", host)])).unwrap();
+        let chosen = routes.match_request(&request("GET /", &[("host", host)])).unwrap();
         assert_eq!(chosen.rule.id().to_string(), format!("{expected}.shop/0"), "{host}");
     }
     // made at once: by namespace, then by name
     let names: Vec<RouteName> = ["a.z", "b.a", "c.a"].map(|name| name.parse().unwrap()).into();
     let route = route(&with(json!([])));
-    let sources = names.iter().map(|name| Source { name, created: Revision(1), route: &route });
-    let routes = Routes::compile(&"orders.shop".parse().unwrap(), 80, &sources.collect::<Vec<_>>()).unwrap();
-    assert_eq!(routes.choose(&request("GET /", &[])).unwrap().rule.id().to_string(), "b.a/0");
+    let sources = names.iter().map(|name| RouteSource { name, created: Revision(1), route: &route });
+    let routes =
+        RouteTable::compile(&"orders.shop".parse().unwrap(), 80, &sources.collect::<Vec<_>>()).unwrap();
+    assert_eq!(routes.match_request(&request("GET /", &[])).unwrap().rule.id().to_string(), "b.a/0");
 }
 
 /// Whether a request matches, segment by segment and header by header.
@@ -74,7 +75,7 @@ fn naive_holds(one: &RouteMatch, parts: &request::Parts) -> bool {
     };
     let headers = one.headers.iter().all(|header| {
         let value = parts.headers.get(header.name.as_str()).map(|value| value.to_str().unwrap());
-        value.is_some_and(|value| matches!(&header.test, Test::Exact(expected) if expected == value))
+        value.is_some_and(|value| matches!(&header.test, ValueMatch::Exact(expected) if expected == value))
     });
     path && method && headers
 }
@@ -162,7 +163,7 @@ proptest! {
             let mut all: Vec<(&str, &str)> = headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
             all.push(("host", &host));
             let parts = request(&format!("{method} {path}"), &all);
-            let chosen = routes.choose(&parts).map(|chosen| chosen.rule.id().to_string());
+            let chosen = routes.match_request(&parts).map(|chosen| chosen.rule.id().to_string());
             let expected = naive(&specs, &host, &parts).map(|(route, rule)| format!("r{route}.shop/{rule}"));
             prop_assert_eq!(chosen, expected, "{} {} {} {:?}", method, host, path, headers);
         }

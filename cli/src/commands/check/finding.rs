@@ -1,0 +1,106 @@
+//! One check in the making.
+
+use crate::failure::CliError;
+use causeway_gateway::admin::api::CheckResult;
+
+/// How many of several things are named.
+const MAX_LISTED_NAMES: usize = 3;
+
+/// A check that has a name and no result yet.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CheckBuilder {
+    name: &'static str,
+}
+
+impl CheckBuilder {
+    pub(super) fn new(name: &'static str) -> Self {
+        Self { name }
+    }
+
+    /// All is well.
+    pub(super) fn ok(self, seen: impl Into<String>) -> CheckResult {
+        CheckResult {
+            name: self.name.to_owned(),
+            state: "ok".to_owned(),
+            seen: seen.into(),
+            cause: None,
+            fix: None,
+        }
+    }
+
+    /// All is well, unless `cause` is the case.
+    pub(super) fn note(
+        self,
+        seen: impl Into<String>,
+        cause: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> CheckResult {
+        CheckResult { state: "ok".to_owned(), ..self.warning(seen, cause, fix) }
+    }
+
+    /// It works, but not well.
+    pub(super) fn warning(
+        self,
+        seen: impl Into<String>,
+        cause: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> CheckResult {
+        let (cause, fix) = (Some(cause.into()), Some(fix.into()));
+        CheckResult { state: "warning".to_owned(), cause, fix, ..self.ok(seen) }
+    }
+
+    /// It does not work.
+    pub(super) fn failed(
+        self,
+        seen: impl Into<String>,
+        cause: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> CheckResult {
+        CheckResult { state: "failed".to_owned(), ..self.warning(seen, cause, fix) }
+    }
+
+    /// It does not work, as `error` says.
+    pub(super) fn failed_with(self, error: &anyhow::Error) -> CheckResult {
+        let causes: Vec<String> = error.chain().skip(1).map(ToString::to_string).collect();
+        let failure = error.chain().find_map(|link| link.downcast_ref::<CliError>());
+        let more = failure.map_or(&[][..], |failure| &failure.causes);
+        let causes = [causes.as_slice(), more].concat().join("; ");
+        let fix = failure.map(|failure| failure.fixes.join("; ")).filter(|fix| !fix.is_empty());
+        let cause = Some(causes).filter(|causes| !causes.is_empty());
+        CheckResult { state: "failed".to_owned(), cause, fix, ..self.ok(error.to_string()) }
+    }
+}
+
+/// The first few of `names`, and how many there are more.
+pub(super) fn abbreviate_list<S: AsRef<str>>(names: &[S]) -> String {
+    let first = names.iter().take(MAX_LISTED_NAMES).map(AsRef::as_ref).collect::<Vec<&str>>().join(", ");
+    match names.len().saturating_sub(MAX_LISTED_NAMES) {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_few_names_stand_for_all() {
+        assert_eq!(abbreviate_list(&["a", "b", "c"]), "a, b, c");
+        assert_eq!(abbreviate_list(&["a", "b", "c", "d", "e"]), "a, b, c and 2 more");
+    }
+
+    #[test]
+    fn an_error_becomes_seen_cause_and_fix() {
+        let failure =
+            CliError::new("refused", "cannot reach it").cause("nothing listens").fix("start it").fix("wait");
+        let check = CheckBuilder::new("admin API").failed_with(&failure.into());
+        assert_eq!((check.state.as_str(), check.seen.as_str()), ("failed", "cannot reach it"));
+        assert_eq!(
+            (check.cause.as_deref(), check.fix.as_deref()),
+            (Some("nothing listens"), Some("start it; wait"))
+        );
+        let check = CheckBuilder::new("x").failed_with(&anyhow::anyhow!("inner").context("outer"));
+        assert_eq!((check.seen.as_str(), check.cause.as_deref(), check.fix), ("outer", Some("inner"), None));
+    }
+}

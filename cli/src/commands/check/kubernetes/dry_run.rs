@@ -1,0 +1,143 @@
+//! Whether the webhook adds a sidecar to a new pod: the API server is asked to create one without keeping it.
+
+use super::SIDECAR_LABEL;
+use crate::kube::{Kubectl, KubectlError, KubectlProcess, label};
+use serde_json::{Value, json};
+
+/// What the API server did with the pod.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum InjectionDryRun {
+    /// It has a sidecar.
+    Injected,
+    /// It has none.
+    NotInjected,
+    /// The webhook refuses it, with this message.
+    Refused(String),
+    /// The webhook gave no answer, and no pod is created without one.
+    WebhookUnreachable(String),
+    /// It came to no end that says anything of the webhook.
+    Inconclusive(String),
+}
+
+/// Begins to try it with a pod like `pod`.
+pub(super) fn start(kubectl: Kubectl<'_>, pod: &Value) -> KubectlProcess {
+    // the API server checks the pod: kubectl would load the schema of every kind for that
+    let arguments = ["create", "--dry-run=server", "--validate=false", "--output=json", "--filename=-"];
+    kubectl.start_with_input(&arguments, &replacement_pod(pod).to_string())
+}
+
+/// A pod that is created as one in place of `pod` would be. Policies that took that one take this one, too.
+fn replacement_pod(pod: &Value) -> Value {
+    let mut metadata = json!({ "generateName": "causeway-check-" });
+    for key in ["labels", "annotations"] {
+        if pod["metadata"][key].is_object() {
+            metadata[key] = pod["metadata"][key].clone();
+        }
+    }
+    let mut spec = pod["spec"].clone();
+    if let Some(spec) = spec.as_object_mut() {
+        // a pod gets these only after it was created
+        spec.remove("nodeName");
+        spec.remove("ephemeralContainers");
+    }
+    json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec })
+}
+
+/// A pod that every Pod Security level and most quotas allow.
+pub(super) fn minimal_pod() -> Value {
+    let resources = json!({ "cpu": "10m", "memory": "16Mi" });
+    let container = json!({
+        "name": "app",
+        "image": "causeway-check",
+        "resources": { "requests": resources, "limits": resources },
+        "securityContext": { "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] } },
+    });
+    let security =
+        json!({ "runAsNonRoot": true, "runAsUser": 65532, "seccompProfile": { "type": "RuntimeDefault" } });
+    json!({ "metadata": {}, "spec": { "containers": [container], "securityContext": security } })
+}
+
+impl InjectionDryRun {
+    /// What came of it.
+    pub(super) fn from_result(created: Result<Value, KubectlError>) -> Self {
+        let error = match created {
+            Ok(pod) if label(&pod, SIDECAR_LABEL).is_empty() => return Self::NotInjected,
+            Ok(_) => return Self::Injected,
+            Err(error) => error,
+        };
+        let stderr = error.to_string();
+        if error.is_forbidden() {
+            return Self::Inconclusive("you may not create pods there".to_owned());
+        }
+        // of all webhooks, ours have such names
+        let Some((_, ours)) = stderr.split_once(".inject.causeway.mesh\"") else {
+            return Self::Inconclusive(stderr);
+        };
+        match ours.strip_prefix(" denied the request: ") {
+            Some(message) => Self::Refused(message.to_owned()),
+            None => Self::WebhookUnreachable(ours.trim_start_matches(':').trim().to_owned()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_answer_tells_whether_the_webhook_works() {
+        let pod = |labels: Value| json!({ "kind": "Pod", "metadata": { "labels": labels } });
+        assert_eq!(
+            InjectionDryRun::from_result(Ok(pod(json!({ "app": "web", SIDECAR_LABEL: "true" })))),
+            InjectionDryRun::Injected
+        );
+        assert_eq!(
+            InjectionDryRun::from_result(Ok(pod(json!({ "app": "web" })))),
+            InjectionDryRun::NotInjected
+        );
+        let failed =
+            |stderr: &str| InjectionDryRun::from_result(Err(KubectlError::Failed(stderr.to_owned())));
+        let refused = failed(
+            "Error from server (BadRequest): error when creating \"STDIN\": admission webhook \
+             \"namespace.inject.causeway.mesh\" denied the request: this pod cannot get a sidecar: container \
+             app runs as user 1337",
+        );
+        let message = "this pod cannot get a sidecar: container app runs as user 1337";
+        assert_eq!(refused, InjectionDryRun::Refused(message.to_owned()));
+        let unanswered = failed(
+            "Error from server (InternalError): error when creating \"STDIN\": Internal error occurred: \
+             failed calling webhook \"pod.inject.causeway.mesh\": failed to call webhook: Post \
+             \"https://causeway-controller.causeway-system.svc:443/inject?timeout=5s\": context deadline \
+             exceeded",
+        );
+        assert!(
+            matches!(unanswered, InjectionDryRun::WebhookUnreachable(stderr) if stderr.starts_with("failed to call webhook: Post"))
+        );
+        let forbidden = failed(
+            "Error from server (Forbidden): error when creating \"STDIN\": pods is forbidden: User \"ana\" \
+             cannot create resource \"pods\" in API group \"\" in the namespace \"shop\"",
+        );
+        assert_eq!(forbidden, InjectionDryRun::Inconclusive("you may not create pods there".to_owned()));
+        let quota = "pods \"causeway-check-x\" is forbidden: exceeded quota: small, requested: pods=1";
+        assert_eq!(failed(quota), InjectionDryRun::Inconclusive(quota.to_owned()));
+    }
+
+    #[test]
+    fn the_pod_is_like_one_that_runs() {
+        let pod = json!({
+            "metadata": {
+                "name": "web-7d4b9-x2x", "resourceVersion": "7", "uid": "1d2e", "labels": { "app": "web" },
+                "ownerReferences": [{ "kind": "ReplicaSet", "name": "web-7d4b9" }],
+            },
+            "spec": { "nodeName": "n1", "serviceAccountName": "web", "containers": [{ "name": "app" }] },
+            "status": { "phase": "Running" },
+        });
+        let expected = json!({
+            "apiVersion": "v1", "kind": "Pod",
+            "metadata": { "generateName": "causeway-check-", "labels": { "app": "web" } },
+            "spec": { "serviceAccountName": "web", "containers": [{ "name": "app" }] },
+        });
+        assert_eq!(replacement_pod(&pod), expected);
+        assert_eq!(replacement_pod(&minimal_pod())["spec"], minimal_pod()["spec"]);
+    }
+}

@@ -1,0 +1,85 @@
+//! Whether the pods of an installation are ready.
+
+use super::super::finding::CheckBuilder;
+use super::container::StoppedContainer;
+use crate::kube::{Kubectl, condition, container_statuses, items, text};
+use causeway_gateway::admin::api::CheckResult;
+use serde_json::Value;
+
+/// Judges the `pods` in the namespace of `kubectl`.
+pub(super) fn check(finding: CheckBuilder, pods: &[Value], kubectl: Kubectl<'_>) -> CheckResult {
+    if pods.is_empty() {
+        return finding.failed(
+            format!("there are none in namespace {}", kubectl.namespace),
+            "it is not installed there",
+            "give --kube-namespace if Causeway is installed in another one",
+        );
+    }
+    let is_ready = |pod: &&Value| condition(pod, "Ready").is_some_and(|ready| ready["status"] == "True");
+    let Some(pod) = pods.iter().find(|pod| !is_ready(pod)) else {
+        return finding.ok(format!("all {} are ready", pods.len()));
+    };
+    let name = text(pod, "/metadata/name");
+    let seen = format!("{} of {} are ready; {name} is not", pods.iter().filter(is_ready).count(), pods.len());
+    let Some(stopped) = container_statuses(pod).find_map(StoppedContainer::from_status) else {
+        let mut conditions = items(pod, "/status/conditions");
+        let unmet = conditions.find(|one| one["status"] == "False" && one["message"].is_string());
+        let cause = unmet.map_or("it is starting", |unmet| text(unmet, "/message"));
+        return finding.failed(seen, cause, format!("{kubectl} describe pod {name}"));
+    };
+    let StoppedContainer { name: container, reason, message } = stopped;
+    if message.is_empty() {
+        let logs = format!("{kubectl} logs {name} -c {container} --previous");
+        return finding.failed(seen, format!("{container}: {reason}"), logs);
+    }
+    finding.failed(
+        seen,
+        format!("{container}: {reason}: {message}"),
+        format!("{kubectl} describe pod {name}"),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn pod(ready: &str, container: &Value) -> Value {
+        json!({
+            "metadata": { "name": "causeway-gateway-0", "namespace": "causeway-system" },
+            "status": {
+                "phase": "Running",
+                "conditions": [
+                    { "type": "Initialized", "status": "True" },
+                    { "type": "Ready", "status": ready, "reason": "ContainersNotReady",
+                      "message": "containers with unready status: [gateway]" },
+                ],
+                "containerStatuses": [container],
+            },
+        })
+    }
+
+    fn judged(pods: &[Value]) -> CheckResult {
+        check(CheckBuilder::new("x"), pods, Kubectl { context: "phx", namespace: "causeway-system" })
+    }
+
+    #[test]
+    fn a_pod_that_is_not_ready_is_told_with_its_cause() {
+        let running = json!({ "name": "gateway", "state": { "running": {} } });
+        assert_eq!(judged(&[pod("True", &running)]).seen, "all 1 are ready");
+        let check = judged(&[pod("True", &running), pod("False", &running)]);
+        assert_eq!(check.seen, "1 of 2 are ready; causeway-gateway-0 is not");
+        assert_eq!(check.cause.as_deref(), Some("containers with unready status: [gateway]"));
+        let message = "Back-off pulling image \"causeway:9\"";
+        let waiting = json!({ "waiting": { "reason": "ImagePullBackOff", "message": message } });
+        let check = judged(&[pod("False", &json!({ "name": "gateway", "state": waiting }))]);
+        assert_eq!(check.cause.unwrap(), format!("gateway: ImagePullBackOff: {message}"));
+        let waiting = json!({ "waiting": { "reason": "CrashLoopBackOff", "message": "back-off 10s" } });
+        let check = judged(&[pod("False", &json!({ "name": "gateway", "state": waiting }))]);
+        assert_eq!(
+            check.fix.as_deref(),
+            Some("kubectl --context phx -n causeway-system logs causeway-gateway-0 -c gateway --previous")
+        );
+        assert_eq!(judged(&[]).state, "failed");
+    }
+}

@@ -1,0 +1,224 @@
+//! Pods that should have a sidecar and have none: the webhook does not add any, or they are older than it.
+
+mod owner;
+
+use super::super::finding::{CheckBuilder, abbreviate_list};
+use super::dry_run::{self, InjectionDryRun};
+use super::{INJECT_LABEL, MAX_RESULTS, SIDECAR_LABEL};
+use crate::kube::{Kubectl, KubectlProcess, items, label, text, timestamp};
+use causeway_gateway::admin::api::CheckResult;
+use owner::recreate_hint;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use time::OffsetDateTime;
+
+/// Since when the webhook adds sidecars, as the controller notes it on the webhook's configuration.
+const INJECTS_SINCE_ANNOTATION: &str = "causeway.mesh/injects-since";
+/// The namespace whose pods the webhook leaves alone, beside that of the installation.
+const SYSTEM_NAMESPACE: &str = "kube-system";
+
+/// The pods of a namespace that should have a sidecar and have none.
+struct UninjectedPods<'a> {
+    namespace: &'a str,
+    /// They ask for it by an annotation, which the webhook does not look at.
+    is_annotated: bool,
+    /// Since when new pods should get one, if that is known.
+    since: Option<OffsetDateTime>,
+    pods: Vec<&'a Value>,
+}
+
+/// Looks at `pods`, which have not ended, and tries the webhook. `enabled` are the namespaces with the label,
+/// `webhooks` the configurations of webhooks that add sidecars, if the user may see them.
+pub(super) fn check(
+    kubectl: Kubectl<'_>,
+    pods: &[Value],
+    enabled: &[Value],
+    webhooks: Option<&[Value]>,
+) -> Vec<CheckResult> {
+    let finding = CheckBuilder::new("pods without a sidecar");
+    let all = find(kubectl.namespace, pods, enabled, webhooks.unwrap_or_default());
+    if all.is_empty() {
+        let count = pods.iter().filter(|pod| label(pod, SIDECAR_LABEL) == "true").count();
+        let none = finding.ok(format!("none; {count} pods have one"));
+        return std::iter::once(none).chain(check_webhook(kubectl, enabled, webhooks)).collect();
+    }
+    // each takes a while, so all are tried at once
+    let dry_runs: Vec<Option<KubectlProcess>> =
+        all.iter().take(MAX_RESULTS).map(|missing| missing.start_dry_run(kubectl)).collect();
+    let results = all.iter().zip(dry_runs).map(|(missing, process)| {
+        let dry_run = process.map(|process| InjectionDryRun::from_result(process.object()));
+        missing.evaluate(finding, dry_run, webhooks, kubectl)
+    });
+    let mut checks: Vec<CheckResult> = results.collect();
+    let more = all.len().saturating_sub(MAX_RESULTS);
+    if let Some(last) = checks.last_mut().filter(|_| more > 0) {
+        last.seen += &format!("; and in {more} more namespaces");
+    }
+    checks
+}
+
+fn find<'a>(
+    own: &str,
+    pods: &'a [Value],
+    enabled: &'a [Value],
+    webhooks: &[Value],
+) -> Vec<UninjectedPods<'a>> {
+    let enabled: BTreeMap<&str, Option<OffsetDateTime>> =
+        enabled.iter().map(|one| (text(one, "/metadata/name"), labeled_at(one))).collect();
+    let webhook = webhooks.iter().filter_map(injecting_since).max();
+    let mut missing: BTreeMap<(&str, bool), Vec<&Value>> = BTreeMap::new();
+    for pod in pods {
+        let namespace = text(pod, "/metadata/namespace");
+        let annotation = pod["metadata"]["annotations"][INJECT_LABEL].as_str().unwrap_or_default();
+        let is_labelled = match label(pod, INJECT_LABEL) {
+            "enabled" => true,
+            "disabled" => continue,
+            _ => enabled.contains_key(namespace),
+        };
+        let is_wanted = (is_labelled || annotation == "enabled") && annotation != "disabled";
+        let can_have_one =
+            pod["spec"]["hostNetwork"] != true && ![own, SYSTEM_NAMESPACE].contains(&namespace);
+        let is_terminating = !text(pod, "/metadata/deletionTimestamp").is_empty();
+        if is_wanted && can_have_one && !is_terminating && label(pod, SIDECAR_LABEL).is_empty() {
+            missing.entry((namespace, !is_labelled)).or_default().push(pod);
+        }
+    }
+    let missing = missing.into_iter().map(|((namespace, is_annotated), pods)| {
+        let since = enabled.get(namespace).copied().flatten().max(webhook);
+        UninjectedPods { namespace, is_annotated, since, pods }
+    });
+    missing.collect()
+}
+
+/// When a namespace got its label, by its managed fields.
+fn labeled_at(namespace: &Value) -> Option<OffsetDateTime> {
+    let label = format!("f:{INJECT_LABEL}");
+    let set = |entry: &&Value| entry["fieldsV1"]["f:metadata"]["f:labels"][&label].is_object();
+    items(namespace, "/metadata/managedFields")
+        .filter(set)
+        .filter_map(|entry| timestamp(entry, "/time"))
+        .max()
+}
+
+/// Since when a webhook adds sidecars, by its configuration.
+fn injecting_since(webhook: &Value) -> Option<OffsetDateTime> {
+    let noted = webhook["metadata"]["annotations"].get(INJECTS_SINCE_ANNOTATION);
+    noted.and_then(|since| timestamp(since, "")).or_else(|| timestamp(webhook, "/metadata/creationTimestamp"))
+}
+
+impl UninjectedPods<'_> {
+    /// Begins to try whether a new pod in place of one of these would have a sidecar.
+    fn start_dry_run(&self, kubectl: Kubectl<'_>) -> Option<KubectlProcess> {
+        let pod = self.pods.first().filter(|_| !self.is_annotated)?;
+        Some(dry_run::start(kubectl.in_namespace(self.namespace), pod))
+    }
+
+    fn evaluate(
+        &self,
+        finding: CheckBuilder,
+        dry_run: Option<InjectionDryRun>,
+        webhooks: Option<&[Value]>,
+        kubectl: Kubectl<'_>,
+    ) -> CheckResult {
+        let names: Vec<&str> = self.pods.iter().map(|pod| text(pod, "/metadata/name")).collect();
+        let seen = format!("{} in namespace {}", abbreviate_list(&names), self.namespace);
+        let recreate = recreate_hint(kubectl.in_namespace(self.namespace), &self.pods);
+        let (is_broken, cause, fix) = match dry_run {
+            None => (
+                false,
+                format!("they have {INJECT_LABEL}=enabled as an annotation, and the webhook looks at labels"),
+                format!(
+                    "make it a label of the pods, in the template of their workload: {INJECT_LABEL}: enabled"
+                ),
+            ),
+            Some(InjectionDryRun::Injected) => (false, self.likely_cause().to_owned(), recreate),
+            Some(InjectionDryRun::Inconclusive(why)) => (
+                false,
+                format!("{}; whether new pods get one could not be tried: {why}", self.likely_cause()),
+                recreate,
+            ),
+            Some(InjectionDryRun::Refused(message)) => {
+                let cause = format!("pods in their place would be refused: {message}");
+                (true, cause, format!("correct that first; then {recreate}"))
+            }
+            Some(InjectionDryRun::NotInjected) => {
+                let (cause, fix) = diagnose_webhook(webhooks, kubectl);
+                (true, format!("new pods there get none either: {cause}"), format!("{fix}; then {recreate}"))
+            }
+            Some(InjectionDryRun::WebhookUnreachable(message)) => {
+                let fix = diagnose_webhook(webhooks, kubectl).1;
+                (true, format!("no pod can be created there: {message}"), format!("{fix}; then {recreate}"))
+            }
+        };
+        if is_broken { finding.failed(seen, cause, fix) } else { finding.warning(seen, cause, fix) }
+    }
+
+    /// Why these pods have no sidecar although new ones get one.
+    fn likely_cause(&self) -> &'static str {
+        let Some(since) = self.since else {
+            return "they were made before the namespace got its label, or while the webhook did not answer";
+        };
+        let is_older = |pod: &&Value| {
+            timestamp(pod, "/metadata/creationTimestamp").is_some_and(|created| created < since)
+        };
+        if self.pods.iter().all(is_older) {
+            "they are older than the label of the namespace, or than the webhook"
+        } else {
+            "the webhook did not answer when they were made"
+        }
+    }
+}
+
+/// Why the API server adds no sidecar to a new pod, and what to do about it.
+fn diagnose_webhook(webhooks: Option<&[Value]>, kubectl: Kubectl<'_>) -> (String, String) {
+    let is_own = |webhook: &&Value| {
+        let mut services =
+            items(webhook, "/webhooks").map(|one| text(one, "/clientConfig/service/namespace"));
+        services.any(|namespace| namespace == kubectl.namespace)
+    };
+    let own = webhooks.map(|webhooks| webhooks.iter().find(is_own));
+    if own == Some(None) {
+        let cause = "there is no MutatingWebhookConfiguration for them".to_owned();
+        return (cause, "install the chart again, by `helm upgrade`".to_owned());
+    }
+    let has_root = |one: &Value| !text(one, "/clientConfig/caBundle").is_empty();
+    if let Some(Some(own)) = own
+        && !items(own, "/webhooks").all(has_root)
+    {
+        let cause =
+            "the controller has not written its certificate into the webhook's configuration".to_owned();
+        return (cause, format!("see the logs of the container controller: {kubectl} get pods"));
+    }
+    let cause = "the API server gets no answer of the webhook".to_owned();
+    let fix = "let the control plane reach TCP port 7450 of the gateways' pods: see firewalls, security \
+               groups and NetworkPolicies";
+    (cause, fix.to_owned())
+}
+
+/// Whether new pods get a sidecar, where no pod shows it.
+fn check_webhook(kubectl: Kubectl<'_>, enabled: &[Value], webhooks: Option<&[Value]>) -> Option<CheckResult> {
+    let finding = CheckBuilder::new("webhook");
+    let mut names = enabled.iter().map(|one| text(one, "/metadata/name"));
+    let namespace = names.find(|name| ![kubectl.namespace, SYSTEM_NAMESPACE].contains(name))?;
+    let seen = format!("a new pod in namespace {namespace} would get no sidecar");
+    match InjectionDryRun::from_result(
+        dry_run::start(kubectl.in_namespace(namespace), &dry_run::minimal_pod()).object(),
+    ) {
+        InjectionDryRun::Injected => {
+            Some(finding.ok(format!("a new pod in namespace {namespace} gets a sidecar")))
+        }
+        InjectionDryRun::NotInjected => {
+            let (cause, fix) = diagnose_webhook(webhooks, kubectl);
+            Some(finding.failed(seen, cause, fix))
+        }
+        InjectionDryRun::WebhookUnreachable(message) => {
+            let (_, fix) = diagnose_webhook(webhooks, kubectl);
+            Some(finding.failed(format!("no pod can be created in namespace {namespace}"), message, fix))
+        }
+        // policies of the namespace may not take just any pod
+        InjectionDryRun::Refused(_) | InjectionDryRun::Inconclusive(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,110 @@
+//! What makes a pod again.
+
+use super::super::super::finding::abbreviate_list;
+use crate::kube::{Kubectl, items, label, text};
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+/// How many workloads are restarted by their names.
+const MAX_NAMED_WORKLOADS: usize = 5;
+
+/// Which workload a pod is of.
+#[derive(Debug, PartialEq, Eq)]
+enum PodOwnerKind {
+    /// One that `kubectl rollout restart` takes: `deployment/web`.
+    Restartable(String),
+    /// One that has to be made again by whoever made it: `job/import`, or the pod itself.
+    Manual(String),
+}
+
+impl PodOwnerKind {
+    fn of(pod: &Value) -> Self {
+        let owner = items(pod, "/metadata/ownerReferences").find(|owner| owner["controller"] == true);
+        let Some(owner) = owner else { return Self::Manual(format!("pod/{}", text(pod, "/metadata/name"))) };
+        let (kind, name) = (text(owner, "/kind"), text(owner, "/name"));
+        match kind {
+            "StatefulSet" | "DaemonSet" => Self::Restartable(format!("{}/{name}", kind.to_lowercase())),
+            "ReplicaSet" => {
+                // a Deployment names its ReplicaSets so
+                let hash = format!("-{}", label(pod, "pod-template-hash"));
+                match name.strip_suffix(&hash) {
+                    Some(deployment) => Self::Restartable(format!("deployment/{deployment}")),
+                    None => Self::Manual(format!("pod/{}", text(pod, "/metadata/name"))),
+                }
+            }
+            _ => Self::Manual(format!("{}/{name}", kind.to_lowercase())),
+        }
+    }
+}
+
+/// How these pods of one namespace are made again; `there` leads to it.
+pub(super) fn recreate_hint(kubectl: Kubectl<'_>, pods: &[&Value]) -> String {
+    let (mut restarted, mut manual) = (BTreeSet::new(), BTreeSet::new());
+    for pod in pods {
+        match PodOwnerKind::of(pod) {
+            PodOwnerKind::Restartable(workload) => restarted.insert(workload),
+            PodOwnerKind::Manual(workload) => manual.insert(workload),
+        };
+    }
+    if restarted.len() > MAX_NAMED_WORKLOADS {
+        let kinds: BTreeSet<&str> =
+            restarted.iter().filter_map(|workload| Some(workload.split_once('/')?.0)).collect();
+        let kinds: Vec<&str> = kinds.into_iter().collect();
+        restarted = BTreeSet::from([kinds.join(",")]);
+    }
+    let mut steps = Vec::new();
+    if !restarted.is_empty() {
+        let workloads: Vec<String> = restarted.into_iter().collect();
+        steps.push(format!("{kubectl} rollout restart {}", workloads.join(" ")));
+    }
+    if !manual.is_empty() {
+        let workloads: Vec<String> = manual.into_iter().collect();
+        steps.push(format!("delete and create again what nothing restarts: {}", abbreviate_list(&workloads)));
+    }
+    steps.join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn pod(name: &str, owner: &[&str]) -> Value {
+        let references: Vec<Value> = owner
+            .chunks(2)
+            .map(|owner| json!({ "kind": owner[0], "name": owner[1], "uid": "1", "controller": true }))
+            .collect();
+        json!({ "metadata": {
+            "name": name, "labels": { "pod-template-hash": "7d4b9" }, "ownerReferences": references,
+        } })
+    }
+
+    fn remade(pods: &[Value]) -> String {
+        recreate_hint(Kubectl { context: "phx", namespace: "shop" }, &pods.iter().collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn each_workload_is_restarted_by_its_kind() {
+        let pods = [
+            pod("web-7d4b9-a", &["ReplicaSet", "web-7d4b9"]),
+            pod("web-7d4b9-b", &["ReplicaSet", "web-7d4b9"]),
+            pod("db-0", &["StatefulSet", "db"]),
+            pod("logs-x", &["DaemonSet", "logs"]),
+            pod("import-x", &["Job", "import"]),
+            pod("shell", &[]),
+        ];
+        let expected = "kubectl --context phx -n shop rollout restart daemonset/logs deployment/web \
+                        statefulset/db; delete and create again what nothing restarts: job/import, pod/shell";
+        assert_eq!(remade(&pods), expected);
+        assert_eq!(
+            PodOwnerKind::of(&pod("rs-a", &["ReplicaSet", "rs"])),
+            PodOwnerKind::Manual("pod/rs-a".to_owned())
+        );
+    }
+
+    #[test]
+    fn many_workloads_are_restarted_by_their_kinds() {
+        let many: Vec<Value> = (0..6).map(|n| pod("x", &["StatefulSet", &format!("db{n}")])).collect();
+        assert_eq!(remade(&many), "kubectl --context phx -n shop rollout restart statefulset");
+    }
+}

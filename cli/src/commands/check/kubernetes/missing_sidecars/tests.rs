@@ -1,0 +1,114 @@
+use super::*;
+use serde_json::json;
+
+const KUBECTL: Kubectl<'static> = Kubectl { context: "phx", namespace: "causeway-system" };
+
+fn pod(namespace: &str, name: &str, labels: &Value) -> Value {
+    json!({
+        "metadata": {
+            "namespace": namespace, "name": name, "labels": labels,
+            "creationTimestamp": "2026-01-01T00:00:10Z",
+        },
+        "spec": {}, "status": { "phase": "Running" },
+    })
+}
+
+/// A namespace as `kubectl label` leaves it.
+fn namespace(name: &str, labelled: &str) -> Value {
+    let field = format!("f:{INJECT_LABEL}");
+    json!({ "metadata": { "name": name, "labels": { INJECT_LABEL: "enabled" }, "managedFields": [
+        { "manager": "kubectl-create", "operation": "Update", "time": "2025-01-01T00:00:00Z", "fieldsV1": {
+            "f:metadata": { "f:labels": { ".": {}, "f:kubernetes.io/metadata.name": {} } } } },
+        { "manager": "kubectl-label", "operation": "Update", "time": labelled, "fieldsV1": {
+            "f:metadata": { "f:labels": { field: {} } } } },
+    ] } })
+}
+
+fn webhook(root: Option<&str>) -> Value {
+    let service = json!({ "name": "causeway-controller", "namespace": "causeway-system", "port": 443 });
+    let mut client = json!({ "service": service });
+    if let Some(root) = root {
+        client["caBundle"] = root.into();
+    }
+    json!({
+        "metadata": {
+            "name": "causeway-causeway-system", "creationTimestamp": "2025-01-01T00:00:00Z",
+            "annotations": { INJECTS_SINCE_ANNOTATION: "2025-01-01T00:01:00.5Z" },
+        },
+        "webhooks": [{ "name": "namespace.inject.causeway.mesh", "clientConfig": client }],
+    })
+}
+
+fn judged(pods: &[Value], labelled: &str, trial: InjectionDryRun) -> CheckResult {
+    let (enabled, webhooks) = ([namespace("shop", labelled)], [webhook(Some("LS0t"))]);
+    let missing = find(KUBECTL.namespace, pods, &enabled, &webhooks);
+    missing[0].evaluate(CheckBuilder::new("x"), Some(trial), Some(&webhooks), KUBECTL)
+}
+
+#[test]
+fn pods_that_should_have_a_sidecar_are_found() {
+    let mut host = pod("shop", "host", &json!({}));
+    host["spec"]["hostNetwork"] = true.into();
+    let mut annotated = pod("other", "annotated", &json!({}));
+    annotated["metadata"]["annotations"] = json!({ INJECT_LABEL: "enabled" });
+    let mut ending = pod("shop", "ending", &json!({}));
+    ending["metadata"]["deletionTimestamp"] = "2026-01-01T00:01:00Z".into();
+    let pods = [
+        pod("shop", "a", &json!({ SIDECAR_LABEL: "true" })),
+        pod("shop", "b", &json!({ INJECT_LABEL: "disabled" })),
+        pod("other", "c", &json!({})),
+        pod("causeway-system", "own", &json!({ INJECT_LABEL: "enabled" })),
+        host,
+        ending,
+        pod("shop", "d", &json!({})),
+        pod("other", "e", &json!({ INJECT_LABEL: "enabled" })),
+        annotated,
+    ];
+    let enabled = [namespace("shop", "2026-01-01T00:00:00Z")];
+    let found = find(KUBECTL.namespace, &pods, &enabled, &[]);
+    let names = |missing: &UninjectedPods<'_>| {
+        let names: Vec<&str> = missing.pods.iter().map(|pod| text(pod, "/metadata/name")).collect();
+        format!("{} {} {}", missing.namespace, names.join(","), missing.is_annotated)
+    };
+    let found: Vec<String> = found.iter().map(names).collect();
+    assert_eq!(found, ["other e false", "other annotated true", "shop d false"]);
+    assert!(find(KUBECTL.namespace, &pods[..3], &enabled, &[]).is_empty());
+}
+
+#[test]
+fn older_pods_are_told_from_those_that_the_webhook_missed() {
+    let pods = ["d", "e", "f", "g"].map(|name| pod("shop", name, &json!({})));
+    let older = judged(&pods, "2026-01-01T00:05:00Z", InjectionDryRun::Injected);
+    assert_eq!(
+        (older.state.as_str(), older.seen.as_str()),
+        ("warning", "d, e, f and 1 more in namespace shop")
+    );
+    assert!(older.cause.unwrap().starts_with("they are older than the label"));
+    let missed = judged(&pods, "2026-01-01T00:00:00Z", InjectionDryRun::Injected);
+    assert_eq!(missed.cause.as_deref(), Some("the webhook did not answer when they were made"));
+}
+
+#[test]
+fn a_webhook_that_does_not_work_is_told_before_a_restart() {
+    let pods = [pod("shop", "d", &json!({}))];
+    let check = |trial| judged(&pods, "2026-01-01T00:00:00Z", trial);
+    let silent = check(InjectionDryRun::NotInjected);
+    assert_eq!(silent.state, "failed");
+    assert!(silent.fix.unwrap().contains("TCP port 7450"), "the configuration is complete");
+    let refused = check(InjectionDryRun::Refused("container app runs as user 1337".to_owned()));
+    assert!(refused.cause.unwrap().ends_with("would be refused: container app runs as user 1337"));
+    assert_eq!(check(InjectionDryRun::WebhookUnreachable("timeout".to_owned())).state, "failed");
+    let unknown = check(InjectionDryRun::Inconclusive("you may not create pods there".to_owned()));
+    assert_eq!(unknown.state, "warning");
+    assert!(unknown.cause.unwrap().ends_with("could not be tried: you may not create pods there"));
+}
+
+#[test]
+fn why_the_webhook_is_passed_over_is_in_its_configuration() {
+    let cause = |webhooks: Option<&[Value]>| diagnose_webhook(webhooks, KUBECTL).0;
+    assert!(cause(Some(&[])).starts_with("there is no MutatingWebhookConfiguration"));
+    assert!(cause(Some(&[webhook(None)])).contains("certificate"));
+    for unclear in [None, Some(&[webhook(Some("LS0t"))][..])] {
+        assert_eq!(cause(unclear), "the API server gets no answer of the webhook");
+    }
+}

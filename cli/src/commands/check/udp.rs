@@ -1,0 +1,278 @@
+//! Whether the gateway's one UDP port is reached from here: a QUIC handshake as a sidecar that joins makes it.
+
+use super::finding::CheckBuilder;
+use crate::api::roots;
+use crate::context::AdminContext;
+use crate::output;
+use anyhow::{Context, Result, anyhow};
+use causeway_gateway::admin::api::{CheckResult, StatusResponse};
+use causeway_identity::{BundleStore, ServerRule, TrustBundle, client_config, not_after};
+use causeway_model::{ClusterId, NodeId, TrustDomain};
+use causeway_transport::{
+    BootstrapEndpoint, Connection, ConnectionError, TransportSettings, close_reason_text, peer_chain,
+};
+use causeway_wire::{CloseCode, alpn};
+use futures_util::future::join_all;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+use tokio::time::{sleep, timeout};
+
+/// How long a handshake may take.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long path MTU discovery is waited for.
+const MTU_DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The gateway's certificate is renewed long before this is left.
+const MIN_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(3600);
+
+/// A gateway as it is dialled.
+#[derive(Clone)]
+pub(super) struct HandshakeTarget {
+    tls: Arc<rustls::ClientConfig>,
+    cluster: ClusterId,
+    node: NodeId,
+    /// The largest datagram that paths are tried with, in bytes.
+    max_datagram_size: u16,
+}
+
+/// What a handshake showed.
+pub(super) struct HandshakeReport {
+    elapsed: Duration,
+    /// The largest datagram that the path was seen to carry, in bytes.
+    datagram_size: u16,
+    certificate_expiry: Option<SystemTime>,
+}
+
+/// What handshakes with the gateway's addresses show.
+pub(super) fn check(access: &AdminContext, status: &StatusResponse) -> Vec<CheckResult> {
+    let reach = CheckBuilder::new("gateway over UDP");
+    let addrs = match addresses(status, &access.file.admin) {
+        Ok(addrs) => addrs,
+        Err(error) => return vec![reach.failed_with(&error)],
+    };
+    let targets =
+        |gateway: HandshakeTarget| addrs.iter().map(|addr| (gateway.clone(), *addr)).collect::<Vec<_>>();
+    let probes = handshake_target(access, status).and_then(|gateway| probe_all(&targets(gateway)));
+    match probes {
+        Ok(probes) => addrs.into_iter().zip(probes).flat_map(|(addr, probe)| evaluate(addr, probe)).collect(),
+        Err(error) => vec![reach.failed_with(&error)],
+    }
+}
+
+/// The addresses to try: those that the gateway listens on. One that stands for every address of its host is
+/// replaced by where the gateway says that others reach it, or by the host of the admin API at `admin` if it
+/// does not say.
+fn addresses(status: &StatusResponse, admin: &str) -> Result<BTreeSet<SocketAddr>> {
+    let (listen, host) = (&status.listen, advertised(status, admin));
+    let resolve = || -> Result<Vec<SocketAddr>> {
+        Ok(host.to_socket_addrs().with_context(|| format!("cannot resolve {host}"))?.collect())
+    };
+    let mut addrs = BTreeSet::new();
+    for text in listen {
+        let addr: SocketAddr = text
+            .parse()
+            .map_err(|_| anyhow!("the gateway says that it listens on {text:?}, which is no IP:PORT"))?;
+        if addr.ip().is_unspecified() {
+            // :: takes both families, 0.0.0.0 one
+            let fits = |found: &SocketAddr| addr.is_ipv6() || found.is_ipv4();
+            // the admin API has another port
+            let port =
+                |found: SocketAddr| if status.advertised.is_empty() { addr.port() } else { found.port() };
+            let found = resolve()?.into_iter().filter(fits);
+            addrs.extend(found.map(|found| SocketAddr::new(found.ip(), port(found))));
+        } else {
+            addrs.insert(addr);
+        }
+    }
+    if addrs.is_empty() {
+        Err(anyhow!("no address to try: the gateway listens on {listen:?}, {host} is of another family"))
+    } else {
+        Ok(addrs)
+    }
+}
+
+/// Where others reach the gateway: at the host of the admin API, which answered, if it advertises that, else
+/// at its first address.
+fn advertised<'a>(status: &'a StatusResponse, admin: &'a str) -> &'a str {
+    let admin = admin.trim_start_matches("https://");
+    let host = |addr: &str| addr.rsplit_once(':').map(|(host, _)| host.to_owned());
+    let same = status.advertised.iter().find(|addr| host(addr) == host(admin));
+    same.or(status.advertised.first()).map_or(admin, String::as_str)
+}
+
+/// How the gateway that answered with `status` is dialled.
+pub(super) fn handshake_target(access: &AdminContext, status: &StatusResponse) -> Result<HandshakeTarget> {
+    let trust_domain: TrustDomain = status.trust_domain.parse()?;
+    let roots = roots(&access.file.ca, &access.origin)?.iter().map(|root| root.to_vec()).collect();
+    let bundles = BundleStore::new();
+    bundles.set(TrustBundle::new(trust_domain.clone(), roots)?)?;
+    Ok(HandshakeTarget {
+        tls: client_config(ServerRule::GatewayOf(trust_domain), &bundles, None, alpn::CTL)?,
+        cluster: ClusterId::try_from(status.cluster_id)?,
+        node: status.node.parse()?,
+        max_datagram_size: TransportSettings::default().datagram_size,
+    })
+}
+
+impl HandshakeTarget {
+    /// Another gateway of the same cluster.
+    pub(super) fn with_node(&self, node: NodeId) -> Self {
+        Self { node, ..self.clone() }
+    }
+}
+
+/// What came of a handshake; the error is what went wrong.
+pub(super) type HandshakeResult = Result<HandshakeReport, String>;
+
+/// A handshake with each gateway at its address, all at once.
+pub(super) fn probe_all(targets: &[(HandshakeTarget, SocketAddr)]) -> Result<Vec<HandshakeResult>> {
+    let runtime = causeway_runtime::DataRuntime::build().context("cannot start a runtime")?;
+    let probes = targets.iter().map(|(gateway, addr)| probe(gateway, *addr));
+    Ok(runtime.block_on(join_all(probes)))
+}
+
+/// A handshake with `addr`.
+async fn probe(gateway: &HandshakeTarget, addr: SocketAddr) -> HandshakeResult {
+    let any: IpAddr =
+        if addr.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let endpoint =
+        BootstrapEndpoint::bind(any, &TransportSettings::default()).map_err(|error| error.to_string())?;
+    let start = Instant::now();
+    let connecting = endpoint
+        .connect(addr, gateway.cluster, gateway.node, gateway.tls.clone(), "gateway")
+        .map_err(|error| error.to_string())?;
+    let result = match timeout(HANDSHAKE_TIMEOUT, connecting).await {
+        Err(_) | Ok(Err(ConnectionError::TimedOut)) => {
+            Err(format!("no answer in {} s", HANDSHAKE_TIMEOUT.as_secs()))
+        }
+        Ok(Err(error)) => Err(close_reason_text(&error)),
+        Ok(Ok(connection)) => Ok(measure(&connection, start.elapsed(), gateway.max_datagram_size).await),
+    };
+    endpoint.close(CloseCode::Done, "check");
+    result
+}
+
+async fn measure(connection: &Connection, elapsed: Duration, max_datagram_size: u16) -> HandshakeReport {
+    let deadline = Instant::now() + MTU_DISCOVERY_TIMEOUT;
+    let datagram = || connection.stats().path.current_mtu;
+    while datagram() < max_datagram_size && Instant::now() < deadline {
+        sleep(Duration::from_millis(20)).await;
+    }
+    let chain = peer_chain(connection);
+    HandshakeReport {
+        elapsed,
+        datagram_size: datagram(),
+        certificate_expiry: chain.and_then(|chain| not_after(&chain).ok()),
+    }
+}
+
+/// The checks that follow from one address.
+fn evaluate(addr: SocketAddr, probe: HandshakeResult) -> Vec<CheckResult> {
+    let reach = CheckBuilder::new("gateway over UDP");
+    match probe {
+        Err(cause) => vec![reach.failed(
+            format!("no QUIC connection to {addr}"),
+            cause,
+            format!("open UDP port {} to this machine, both ways, in host and network firewalls; is this its address?", addr.port()),
+        )],
+        Ok(report) => {
+            let seen = format!("{addr} answered a QUIC handshake in {} ms", report.elapsed.as_millis());
+            vec![reach.ok(seen), check_mtu(addr, report.datagram_size), check_certificate(report.certificate_expiry)]
+        }
+    }
+}
+
+fn check_mtu(addr: SocketAddr, datagram_size: u16) -> CheckResult {
+    let (finding, usual) =
+        (CheckBuilder::new("path MTU from here"), TransportSettings::default().datagram_size);
+    let seen = format!("datagrams of {datagram_size} bytes reach {addr}");
+    if datagram_size >= usual {
+        return finding.ok(seen);
+    }
+    finding.warning(
+        seen,
+        format!("something on the path drops datagrams of {usual} bytes: a tunnel or VPN, or a firewall that drops ICMP"),
+        format!("set datagram-size to {datagram_size} in [transport], or let ICMP \"too big\" through; only speed is lost"),
+    )
+}
+
+fn check_certificate(expiry: Option<SystemTime>) -> CheckResult {
+    let finding = CheckBuilder::new("certificate over UDP");
+    let fix = "see the gateway's log; `causeway status` says whether the registry takes changes";
+    let Some(expiry) = expiry else {
+        return finding.warning("its end cannot be read", "the certificate is malformed", fix);
+    };
+    let left = expiry.duration_since(SystemTime::now()).unwrap_or_default();
+    let seen = format!("ends in {}", output::duration(left.as_secs()));
+    if left > MIN_CERTIFICATE_LIFETIME {
+        finding.ok(seen)
+    } else {
+        finding.warning(seen, "it should have been renewed by now", fix)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(listen: &[&str], advertised: &[&str], admin: &str) -> Result<Vec<String>> {
+        let registry = serde_json::json!({
+            "role": "leader", "leader": null, "writable": true, "term": 1, "revision": 1,
+            "voters": [], "learners": [],
+        });
+        let status = serde_json::json!({
+            "cluster": "iad", "cluster_id": 9, "trust_domain": "iad.mesh", "node": "01", "role": "gateway",
+            "release": "0.1.0", "region": "r", "zone": "z", "ready": true,
+            "listen": listen, "advertised": advertised, "registry": registry,
+            "attached": 0, "workloads": 0, "services": 0, "imports": 0, "links": [],
+            "packets": {"received": 0, "forwarded": 0, "dropped": {}}, "svid_expires_at": 0,
+        });
+        let addrs = addresses(&serde_json::from_value(status)?, admin)?;
+        Ok(addrs.iter().map(ToString::to_string).collect())
+    }
+
+    #[test]
+    fn every_address_means_one_that_is_advertised() {
+        let advertised = ["10.0.0.1:7443", "192.0.2.1:9443"];
+        let found = |admin: &str| found(&["[::]:7443"], &advertised, admin).unwrap();
+        assert_eq!(found("https://10.0.0.1:7444"), ["10.0.0.1:7443"]);
+        assert_eq!(found("https://192.0.2.1:7444"), ["192.0.2.1:9443"]);
+        assert_eq!(found("https://0.0.0.0:7444"), ["10.0.0.1:7443"]);
+    }
+
+    #[test]
+    fn every_address_means_the_admin_apis_host_where_none_is_advertised() {
+        let found = |listen: &[&str], admin: &str| found(listen, &[], admin);
+        let admin = "https://10.0.0.1:7444";
+        assert_eq!(found(&["[::]:7443"], admin).unwrap(), ["10.0.0.1:7443"]);
+        assert_eq!(
+            found(&["0.0.0.0:7443", "192.0.2.1:7443"], admin).unwrap(),
+            ["10.0.0.1:7443", "192.0.2.1:7443"]
+        );
+        assert!(
+            found(&["0.0.0.0:7443"], "https://[::1]:7444")
+                .unwrap_err()
+                .to_string()
+                .contains("another family")
+        );
+        assert!(found(&["here"], admin).unwrap_err().to_string().contains("no IP:PORT"));
+        assert!(found(&[], admin).is_err());
+    }
+
+    #[test]
+    fn results_are_judged() {
+        let addr = "10.0.0.1:7443".parse().unwrap();
+        let states =
+            |probe| evaluate(addr, probe).iter().map(|check| check.state.clone()).collect::<Vec<_>>();
+        let reached = |datagram_size, left| {
+            let certificate_expiry = Some(SystemTime::now() + Duration::from_secs(left));
+            Ok(HandshakeReport { elapsed: Duration::from_millis(3), datagram_size, certificate_expiry })
+        };
+        assert_eq!(states(reached(1452, 86_400)), ["ok", "ok", "ok"]);
+        assert_eq!(states(reached(1280, 60)), ["ok", "warning", "warning"]);
+        let silent = evaluate(addr, Err("no answer in 3 s".into()));
+        assert_eq!((silent[0].state.as_str(), silent.len()), ("failed", 1));
+        assert!(silent[0].fix.as_ref().unwrap().contains("UDP port 7443"));
+    }
+}

@@ -1,0 +1,218 @@
+//! The files that documents are in.
+
+use super::yaml_tree::read;
+use super::{SourceDocument, limit};
+use crate::failure::CliError;
+use anyhow::{Context, Result};
+use std::fs;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+/// The most bytes of documents that are read in all. A gateway takes fewer at once, and is sent less: no comments, and no `status`.
+const MAX_BYTES: u64 = 64 << 20;
+/// How deep folders are searched.
+const MAX_DEPTH: usize = 16;
+/// What files with documents are called.
+const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
+
+/// The flag that names files.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(crate) struct FileArgs {
+    /// A file of documents (YAML, several in a file set apart by ---, or JSON), a folder with such files, or - for standard
+    /// input; may be given many times
+    #[arg(short = 'f', long = "file", value_name = "FILE")]
+    paths: Vec<PathBuf>,
+}
+
+impl FileArgs {
+    /// Whether none is named.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.paths.is_empty()
+    }
+
+    /// The documents in them, in the order of the flags and, in folders, of the names. Every file that cannot be read as YAML
+    /// is told at once.
+    pub(crate) fn read(&self) -> Result<Vec<SourceDocument>> {
+        parse_documents(&self.texts()?)
+    }
+
+    /// The same for a gateway, which does not take any number of them.
+    pub(crate) fn read_to_send(&self) -> Result<Vec<SourceDocument>> {
+        let texts = self.texts()?;
+        limit::check(texts.iter().map(|(_, text)| limit::min_document_count(text)).sum())?;
+        let found = parse_documents(&texts)?;
+        limit::check(found.len())?;
+        Ok(found)
+    }
+
+    /// The names of the files, and what is in them.
+    fn texts(&self) -> Result<Vec<(String, String)>> {
+        let mut texts = Vec::new();
+        let mut remaining = MAX_BYTES;
+        for path in &self.paths {
+            if path.as_os_str() == "-" {
+                texts.push((
+                    "-".to_owned(),
+                    text(std::io::stdin(), &mut remaining).context("cannot read standard input")?,
+                ));
+                continue;
+            }
+            for file in list_files(path)? {
+                let name = file.display().to_string();
+                let open = fs::File::open(&file).with_context(|| format!("cannot open {name}"))?;
+                texts.push((
+                    name.clone(),
+                    text(open, &mut remaining).with_context(|| format!("cannot read {name}"))?,
+                ));
+            }
+        }
+        Ok(texts)
+    }
+}
+
+fn parse_documents(texts: &[(String, String)]) -> Result<Vec<SourceDocument>> {
+    let (mut found, mut errors) = (Vec::new(), Vec::new());
+    for (file, text) in texts {
+        match read(text) {
+            Ok(nodes) => {
+                found.extend(nodes.into_iter().map(|node| SourceDocument { file: file.clone(), node }))
+            }
+            Err(error) => {
+                let place = error.line.map_or_else(|| file.clone(), |line| format!("{file}:{line}"));
+                errors.push(format!("{place}: {}", error.cause));
+            }
+        }
+    }
+    if !errors.is_empty() {
+        let failure = CliError::new(
+            "not-yaml",
+            format!("{} of {} files cannot be read as YAML", errors.len(), texts.len()),
+        );
+        return Err(errors.into_iter().fold(failure, CliError::cause).into());
+    }
+    if found.is_empty() {
+        let names: Vec<&str> = texts.iter().map(|(name, _)| name.as_str()).collect();
+        let failure = CliError::new("no-documents", format!("there is no document in {}", names.join(", ")));
+        return Err(failure.fix("see what one looks like: `causeway explain export`").into());
+    }
+    Ok(found)
+}
+
+/// The whole of `input`, as long as there is `room`.
+fn text(input: impl Read, remaining: &mut u64) -> Result<String> {
+    let mut text = String::new();
+    input.take(*remaining + 1).read_to_string(&mut text)?;
+    let len = text.len() as u64;
+    if len > *remaining {
+        let failure = CliError::new("too-large", format!("the files have more than {MAX_BYTES} bytes"));
+        return Err(failure.fix("apply them in parts").into());
+    }
+    *remaining -= len;
+    Ok(text)
+}
+
+/// `path` if it is a file, else the files of documents in it and its folders, sorted by name. Hidden ones are left out.
+fn list_files(path: &Path) -> Result<Vec<PathBuf>> {
+    let kind = fs::metadata(path).with_context(|| format!("cannot read {}", path.display()))?;
+    if !kind.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let mut files = Vec::new();
+    search(path, 0, &mut files)?;
+    if files.is_empty() {
+        let failure =
+            CliError::new("no-documents", format!("there is no file of documents in {}", path.display()));
+        return Err(failure.cause("files whose names end in .yaml, .yml or .json are looked for").into());
+    }
+    Ok(files)
+}
+
+fn search(dir: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<()> {
+    let read_error = || format!("cannot read the folder {}", dir.display());
+    let mut entries = fs::read_dir(dir)
+        .with_context(read_error)?
+        .collect::<std::io::Result<Vec<_>>>()
+        .with_context(read_error)?;
+    entries.sort_by_key(fs::DirEntry::file_name);
+    for entry in entries {
+        let path = entry.path();
+        if entry.file_name().to_string_lossy().starts_with('.') {
+            continue;
+        }
+        // a link to a folder could lead in a circle, so links lead to files only
+        if entry.file_type().with_context(read_error)?.is_dir() {
+            if depth >= MAX_DEPTH {
+                return Err(CliError::new("too-deep", format!("{} is too deep below", path.display())).into());
+            }
+            search(&path, depth + 1, files)?;
+        } else if path.extension().is_some_and(|it| EXTENSIONS.iter().any(|known| it == *known))
+            && path.is_file()
+        {
+            files.push(path);
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write(dir: &Path, name: &str, text: &str) {
+        let path = dir.join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+
+    fn files(paths: &[&Path]) -> FileArgs {
+        FileArgs { paths: paths.iter().map(|path| (*path).to_owned()).collect() }
+    }
+
+    #[test]
+    fn folders_are_read_in_the_order_of_names() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["b.yaml", "a/z.yml", "a/a.json", "c.txt", ".hidden.yaml", ".git/x.yaml"] {
+            write(dir.path(), name, &format!("{{ \"kind\": \"{name}\" }}"));
+        }
+        let found = files(&[dir.path(), &dir.path().join("c.txt")]).read().unwrap();
+        let kinds: Vec<String> =
+            found.iter().map(|found| found.value()["kind"].as_str().unwrap().to_owned()).collect();
+        assert_eq!(kinds, ["a/a.json", "a/z.yml", "b.yaml", "c.txt"]);
+        assert!(found[2].location("kind").ends_with("b.yaml:1"), "{}", found[2].location("kind"));
+    }
+
+    #[test]
+    fn every_file_that_is_wrong_is_told() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["a.yaml", "b.yaml", "c.yaml"] {
+            write(dir.path(), name, if name == "b.yaml" { "kind: B" } else { "kind: [\n" });
+        }
+        let failure = files(&[dir.path()]).read().unwrap_err().downcast::<CliError>().unwrap();
+        assert_eq!(failure.causes.len(), 2, "{failure:?}");
+        assert!(failure.causes[0].contains("a.yaml:"), "{failure:?}");
+    }
+
+    #[test]
+    fn documents_of_ten_thousand_services_are_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let document = |n| format!("---\nkind: Service\nmetadata: {{ name: web-{n}.shop }}\n");
+        let status = format!("status: {{ about: {} }}\n", "x".repeat(450));
+        let text: String = (0..10_000).map(|n| document(n) + &status).collect();
+        assert!(text.len() > 5_000_000);
+        write(dir.path(), "all.yaml", &text);
+        assert_eq!(files(&[dir.path()]).read().unwrap().len(), 10_000);
+    }
+
+    #[test]
+    fn nothing_and_too_much_are_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let reason =
+            |files: &FileArgs| files.read().unwrap_err().downcast::<CliError>().map(|failure| failure.reason);
+        assert_eq!(reason(&files(&[dir.path()])).unwrap(), "no-documents");
+        write(dir.path(), "a.yaml", "# nothing\n");
+        assert_eq!(reason(&files(&[dir.path()])).unwrap(), "no-documents");
+        write(dir.path(), "b.yaml", &"#".repeat(65 << 20));
+        assert!(format!("{:#}", files(&[dir.path()]).read().unwrap_err()).contains("more than"));
+        assert!(files(&[&dir.path().join("none")]).read().is_err());
+    }
+}

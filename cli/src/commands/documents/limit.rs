@@ -1,0 +1,64 @@
+//! How many documents a gateway takes at once. They are counted before they are read, which takes far longer.
+
+use crate::failure::CliError;
+use anyhow::Result;
+use causeway_gateway::admin::api::MAX_DOCUMENTS;
+
+/// Refuses `count` documents if no gateway takes so many.
+pub(super) fn check(count: usize) -> Result<()> {
+    if count <= MAX_DOCUMENTS {
+        return Ok(());
+    }
+    let message = format!("{count} documents: at most {MAX_DOCUMENTS} are applied together");
+    Err(CliError::new("too-large", message)
+        .fix("apply them in parts: name some of the files at a time")
+        .into())
+}
+
+/// How many documents `text` has at least. At the beginning of a line, `---` and `...` are never content (YAML 1.2.2, section 9.1.2).
+pub(super) fn min_document_count(text: &str) -> usize {
+    let (mut count, mut open) = (0, false);
+    for line in text.lines() {
+        let marker = ["---", "..."].iter().find_map(|marker| line.strip_prefix(marker));
+        let content = match marker.filter(|rest| rest.is_empty() || rest.starts_with([' ', '\t'])) {
+            Some(rest) => {
+                open = false;
+                rest
+            }
+            None => line,
+        };
+        let has_content = !content.trim_start().is_empty() && !content.trim_start().starts_with(['#', '%']);
+        if has_content && !open {
+            (count, open) = (count + 1, true);
+        }
+    }
+    count
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::yaml_tree::read;
+    use super::*;
+
+    #[test]
+    fn documents_are_counted_as_they_are_read() {
+        for text in [
+            "",
+            "# nothing\n",
+            "kind: A",
+            "---\nkind: A\n---\n# b\nkind: B\n---\n",
+            "kind: A\n...\n---\nkind: B\nspec: |\n  ---\n  x\n",
+            "--- { kind: A }\n--- { kind: B }\n",
+        ] {
+            assert_eq!(min_document_count(text), read(text).unwrap().len(), "{text}");
+        }
+        assert_eq!(min_document_count("[{ kind: A }, { kind: B }]"), 1, "a list may have more");
+    }
+
+    #[test]
+    fn too_many_are_refused_with_what_to_do() {
+        assert!(check(MAX_DOCUMENTS).is_ok());
+        let failure = check(MAX_DOCUMENTS + 1).unwrap_err().downcast::<CliError>().unwrap();
+        assert!(failure.message.starts_with("50001 documents") && failure.fixes.len() == 1, "{failure:?}");
+    }
+}

@@ -1,0 +1,225 @@
+//! Documents on their way to the gateway, and what it says of them.
+
+use super::{SourceDocument, resource_label};
+use crate::api::{AdminClient, AdminRequest};
+use crate::failure::CliError;
+use crate::output;
+use anyhow::Result;
+use causeway_gateway::admin::api::{
+    AppliedDocument, ApplyAction, ApplyProblem, ApplyProgress, ApplyRequest, ApplyResponse, DocumentError,
+    check_documents,
+};
+use serde_json::Value;
+use std::time::Duration;
+
+/// How long an answer may take: each change is written to the disks of a majority, and a new link takes some round trips.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(300);
+/// How many mistakes are written, or documents that were left: who has more corrects these first.
+const MAX_CAUSES: usize = 50;
+/// How many warnings are written.
+const MAX_WARNINGS: usize = 50;
+
+/// Asks the gateway to apply `documents`, or to say what that would do. Those that were done before one failed go to `done`.
+pub(crate) fn apply(
+    api: &AdminClient,
+    documents: &[SourceDocument],
+    dry_run: bool,
+    mut done: impl FnMut(&AppliedDocument) -> Result<()>,
+) -> Result<Vec<AppliedDocument>> {
+    let body = ApplyRequest { documents: documents.iter().map(without_status).collect(), dry_run };
+    let request = AdminRequest::post("/v1/apply", &body)?.timeout(APPLY_TIMEOUT);
+    match api.send_with_error_body::<ApplyResponse, ApplyProblem>(&request)? {
+        Ok(applied) => {
+            warnings(documents, &applied.documents).iter().for_each(|warning| output::warn(warning));
+            Ok(applied.documents)
+        }
+        Err(problem) => {
+            for document in problem.documents.iter().filter(|document| document.state == ApplyProgress::Done)
+            {
+                done(document)?;
+            }
+            Err(apply_error(documents, problem).into())
+        }
+    }
+}
+
+/// A document without its `status`, which no gateway looks at and which is most of what `causeway get` prints.
+fn without_status(document: &SourceDocument) -> Value {
+    let mut value = document.value();
+    if let Some(fields) = value.as_object_mut() {
+        fields.remove("status");
+    }
+    value
+}
+
+/// What the gateway warns of, each with the line it is on.
+fn warnings(documents: &[SourceDocument], applied: &[AppliedDocument]) -> Vec<String> {
+    let messages = documents.iter().zip(applied).flat_map(|(found, document)| {
+        let subject = resource_label(&document.kind, &document.name);
+        let place = move |path: &str| format!("{}: {subject}: {path}", found.location(path));
+        document.warnings.iter().map(move |warning| format!("{}: {}", place(&warning.path), warning.message))
+    });
+    let mut all: Vec<String> = messages.take(MAX_WARNINGS + 1).collect();
+    if all.len() > MAX_WARNINGS {
+        let count: usize = applied.iter().map(|document| document.warnings.len()).sum();
+        all.truncate(MAX_WARNINGS);
+        all.push(format!("and {} more; -o json has them all", count - MAX_WARNINGS));
+    }
+    all
+}
+
+/// Refuses `documents` that no gateway would take, with every mistake.
+pub(crate) fn check(documents: &[SourceDocument]) -> Result<()> {
+    let values: Vec<_> = documents.iter().map(SourceDocument::value).collect();
+    let mistakes = check_documents(&values);
+    if mistakes.is_empty() {
+        return Ok(());
+    }
+    let s = if mistakes.len() == 1 { "" } else { "s" };
+    let message = format!("{} mistake{s} in the documents", mistakes.len());
+    let problem =
+        ApplyProblem { reason: "invalid-documents".to_owned(), message, mistakes, documents: Vec::new() };
+    Err(apply_error(documents, problem).into())
+}
+
+/// What a refusal is told as: every mistake with the line it is on, or which documents were left.
+fn apply_error(documents: &[SourceDocument], problem: ApplyProblem) -> CliError {
+    let mistakes = problem.mistakes.iter().map(|mistake| describe(documents, mistake));
+    let unapplied = problem.documents.iter().filter(|document| {
+        matches!(document.state, ApplyProgress::Failed | ApplyProgress::NotTried)
+            && document.action != ApplyAction::Unchanged
+    });
+    let unapplied = unapplied.map(|document| {
+        let how = match (document.state, document.done.join(", ")) {
+            (ApplyProgress::Failed, done) if done.is_empty() => "failed".to_owned(),
+            (ApplyProgress::Failed, done) => format!("failed, after {done} of it was done"),
+            _ => "was not tried".to_owned(),
+        };
+        format!("{} {how}", resource_label(&document.kind, &document.name))
+    });
+    let mut causes = mistakes.chain(unapplied);
+    let failure = CliError::new(problem.reason, problem.message);
+    let failure = causes.by_ref().take(MAX_CAUSES).fold(failure, CliError::cause);
+    match causes.count() {
+        0 => failure,
+        more => failure.cause(format!("and {more} more")),
+    }
+}
+
+fn describe(documents: &[SourceDocument], mistake: &DocumentError) -> String {
+    let location =
+        documents.get(mistake.document).map(|found| format!("{}: ", found.location(&mistake.path)));
+    let subject = match (&mistake.kind, &mistake.name) {
+        (Some(kind), Some(name)) => format!("{}: ", resource_label(kind, name)),
+        (Some(kind), None) => format!("{}: ", kind.to_lowercase()),
+        _ => String::new(),
+    };
+    let value = mistake.value.as_deref().map(|value| format!(" {value}")).unwrap_or_default();
+    let at = if mistake.path.is_empty() { "document" } else { &mistake.path };
+    format!("{}{subject}{at}{value}: {}", location.unwrap_or_default(), mistake.rule)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::yaml_tree::read;
+    use super::*;
+    use causeway_gateway::admin::api::ApiWarning;
+
+    fn found(text: &str) -> Vec<SourceDocument> {
+        let nodes = read(text).unwrap();
+        nodes.into_iter().map(|node| SourceDocument { file: "mesh.yaml".into(), node }).collect()
+    }
+
+    #[test]
+    fn a_mistake_is_told_with_its_line() {
+        let documents = found("kind: A\n---\nkind: Export\nspec:\n  to:\n    - PHX\n");
+        let mistake = DocumentError {
+            document: 1,
+            kind: Some("Export".into()),
+            name: Some("orders.shop".into()),
+            path: "spec.to[0]".into(),
+            value: Some("\"PHX\"".into()),
+            reason: "invalid-value".into(),
+            rule: "use lower-case letters".into(),
+        };
+        let problem = ApplyProblem {
+            reason: "invalid-documents".into(),
+            message: "1 mistake".into(),
+            mistakes: vec![mistake],
+            documents: vec![],
+        };
+        let many = ApplyProblem { mistakes: vec![problem.mistakes[0].clone(); 62], ..problem.clone() };
+        let failure = apply_error(&documents, problem);
+        assert_eq!(
+            failure.causes,
+            ["mesh.yaml:6: export/orders.shop: spec.to[0] \"PHX\": use lower-case letters"]
+        );
+        assert_eq!(apply_error(&documents, many).causes.last().unwrap(), "and 12 more");
+    }
+
+    #[test]
+    fn a_warning_is_told_with_its_line() {
+        let documents = found("kind: Export\nspec:\n  to:\n    - phz\nstatus: { x: 1 }\n");
+        assert_eq!(
+            without_status(&documents[0]),
+            serde_json::json!({ "kind": "Export", "spec": { "to": ["phz"] } })
+        );
+        let warning = ApiWarning {
+            reason: "name-unknown".into(),
+            path: "spec.to[0]".into(),
+            name: "phz".into(),
+            closest: None,
+            message: "there is no cluster \"phz\"".into(),
+        };
+        let mut applied = AppliedDocument {
+            kind: "Export".into(),
+            name: "orders.shop".into(),
+            action: ApplyAction::Created,
+            state: ApplyProgress::Done,
+            changes: vec![],
+            done: vec![],
+            warnings: vec![warning.clone()],
+            before: None,
+            after: None,
+        };
+        let messages = warnings(&documents, std::slice::from_ref(&applied));
+        assert_eq!(messages, ["mesh.yaml:4: export/orders.shop: spec.to[0]: there is no cluster \"phz\""]);
+        applied.warnings = vec![warning; MAX_WARNINGS + 12];
+        let messages = warnings(&documents, &[applied]);
+        assert!(
+            messages.len() == MAX_WARNINGS + 1 && messages[MAX_WARNINGS].starts_with("and 12 more"),
+            "{messages:?}"
+        );
+    }
+
+    #[test]
+    fn what_was_left_is_told() {
+        let document = |name: &str, state| AppliedDocument {
+            kind: "Link".into(),
+            name: name.into(),
+            action: ApplyAction::Configured,
+            state,
+            changes: vec![],
+            done: vec![],
+            warnings: vec![],
+            before: None,
+            after: None,
+        };
+        let problem = ApplyProblem {
+            reason: "no-quorum".into(),
+            message: "1 of 3".into(),
+            mistakes: vec![],
+            documents: vec![
+                document("a", ApplyProgress::Done),
+                document("b", ApplyProgress::Failed),
+                document("c", ApplyProgress::NotTried),
+                AppliedDocument { done: vec!["spec.token".into()], ..document("d", ApplyProgress::Failed) },
+            ],
+        };
+        let causes = apply_error(&[], problem).causes;
+        assert_eq!(
+            causes,
+            ["link/b failed", "link/c was not tried", "link/d failed, after spec.token of it was done"]
+        );
+    }
+}

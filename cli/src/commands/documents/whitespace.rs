@@ -1,0 +1,66 @@
+//! Characters that look like a space and are none: they come with what is copied from a web page, and YAML takes them for letters.
+
+/// The line, counted from 1, and the mistake where such a character stands in place of a space: before a key, or between a key and its value.
+pub(super) fn find_unusual_space(text: &str) -> Option<(u64, String)> {
+    (1..).zip(text.lines()).find_map(|(number, line)| {
+        let found = find_misplaced(line)?;
+        let cause = format!(
+            "here is a {} (U+{:04X}) where a plain space belongs, as web pages and documents have it: write a space in its place",
+            space_name(found)?,
+            u32::from(found)
+        );
+        Some((number, cause))
+    })
+}
+
+/// Whether `text` has blocks of text (`key: |`), in which such a character may begin a line.
+pub(super) fn has_block_scalars(text: &str) -> bool {
+    let begins = |line: &str| {
+        let value = line.trim_end().trim_end_matches(|c: char| matches!(c, '-' | '+') || c.is_ascii_digit());
+        value.ends_with(['|', '>'])
+    };
+    text.lines().any(begins)
+}
+
+/// The first such character of a line that YAML would take for a letter of a key, or of the value with its key.
+fn find_misplaced(line: &str) -> Option<char> {
+    let indent = |c: char| c == ' ' || c == '-' || space_name(c).is_some();
+    let key = line.trim_start_matches(indent);
+    let before = line[..line.len() - key.len()].chars().find(|c| space_name(*c).is_some());
+    let after = || {
+        let (key, value) = key.split_once(':')?;
+        let plain = key.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'));
+        value.chars().next().filter(|c| plain && space_name(*c).is_some())
+    };
+    before.or_else(after)
+}
+
+fn space_name(c: char) -> Option<&'static str> {
+    match c {
+        '\u{a0}' | '\u{2007}' | '\u{202f}' => Some("non-breaking space"),
+        '\u{200b}' | '\u{2060}' | '\u{feff}' => Some("character without width"),
+        '\u{2000}'..='\u{200a}' | '\u{205f}' | '\u{3000}' => Some("space of another width"),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_space_that_is_none_is_told_with_its_line() {
+        for (text, line) in [
+            ("kind:\u{a0}Export\n", Some(1)),
+            ("spec:\n\u{a0}\u{a0}to: [a]\n", Some(2)),
+            ("spec:\n  to:\n  -\u{3000}a\n", Some(3)),
+            ("kind: Export # a\u{a0}b\nnote: \"a:\u{a0}b\"\n\n", None),
+            ("when: { headers: { x: [a\u{a0}b] } }", None),
+        ] {
+            assert_eq!(find_unusual_space(text).map(|(line, _)| line), line, "{text:?}");
+        }
+        assert!(has_block_scalars("note: |-\n  \u{a0}a") && !has_block_scalars("note: a | b"));
+        let (_, cause) = find_unusual_space("kind:\u{a0}Export").unwrap();
+        assert!(cause.starts_with("here is a non-breaking space (U+00A0)"), "{cause}");
+    }
+}

@@ -1,0 +1,339 @@
+//! `causeway gateways`: the gateways of this cluster, and taking one out of use.
+
+mod recover;
+
+use super::listing::ListingArgs;
+use crate::api::{AdminClient, AdminRequest};
+use crate::context::ClusterArgs;
+use crate::failure::CliError;
+use crate::output::{self, TextTable, list, rtt, yes_no};
+use anyhow::Result;
+use causeway_gateway::admin::api::{DrainRequest, GatewayDetail};
+use causeway_gateway::admin::pluralize;
+use causeway_runtime::ConfigDuration;
+use recover::RecoverArgs;
+use serde::Deserialize;
+use std::time::{Duration, Instant};
+
+const AFTER_HELP: &str = "\
+ALIVE and RTT are what the gateway that answers sees of the others; a dash stands for itself. LAG is by how many revisions a \
+replica of the registry is behind, SIDECARS how many are attached, PACKETS/S what it forwards. CLUSTER-ADDRS are told to this \
+cluster's sidecars and gateways, LINK-ADDRS to linked clusters.
+
+Examples:
+  causeway gateways
+  causeway gateways -o json
+  causeway gateways drain iad-2
+  causeway gateways remove 5f1c2a9b00d4e6f7
+
+No quorum, and the voters are lost for good: causeway gateways recover --help";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = AFTER_HELP, args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    verb: Option<Command>,
+    #[command(flatten)]
+    listing: ListingArgs,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    Drain(DrainArgs),
+    Undrain(UndrainArgs),
+    Remove(RemoveArgs),
+    Recover(RecoverArgs),
+}
+
+/// Takes a gateway out of use: sidecars and linked clusters turn to others, and it can be stopped unnoticed
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+A drained gateway goes on forwarding what reaches it, keeps its replica of the registry, and hands its lead and its vote to \
+another gateway where there is one. It stays drained until `undrain`, over restarts, too.
+
+Examples:
+  causeway gateways drain iad-2
+  causeway gateways drain 5f1c --wait 30s")]
+struct DrainArgs {
+    /// The gateway: its name, its node id, or the beginning of that
+    #[arg(value_name = "GATEWAY")]
+    node: String,
+    /// Wait until no sidecar is attached to it, for so long at most; 0s returns at once
+    #[arg(long, value_name = "TIME", default_value = "15s")]
+    wait: ConfigDuration,
+    #[command(flatten)]
+    target: ClusterArgs,
+}
+
+/// Takes a drained gateway into use again
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  causeway gateways undrain iad-2")]
+struct UndrainArgs {
+    /// The gateway: its name, its node id, or the beginning of that
+    #[arg(value_name = "GATEWAY")]
+    node: String,
+    #[command(flatten)]
+    target: ClusterArgs,
+}
+
+/// Removes a gateway for good, whether it works, hangs or is dead
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+The gateway is no member of the registry any more and its calls are refused; if it still runs, it ends. Drain it first when it \
+works. Its node id is never used again: to bring the host back, join with a new --data-dir and a new token.
+
+Whoever had its disk has the key that seals the cluster's certificate authority: if it was stolen, run `causeway ca rotate`, too.
+
+Examples:
+  causeway gateways remove 5f1c2a9b00d4e6f7")]
+struct RemoveArgs {
+    /// The gateway: its name, its node id, or the beginning of that
+    #[arg(value_name = "GATEWAY")]
+    node: String,
+    #[command(flatten)]
+    target: ClusterArgs,
+}
+
+impl Args {
+    pub(crate) fn run(&self) -> Result<()> {
+        match &self.verb {
+            None => self.listing.show("/v1/gateways", table),
+            Some(Command::Drain(args)) => args.run(),
+            Some(Command::Undrain(args)) => args.run(),
+            Some(Command::Remove(args)) => args.run(),
+            Some(Command::Recover(args)) => args.run(),
+        }
+    }
+}
+
+impl DrainArgs {
+    fn run(&self) -> Result<()> {
+        let api = AdminClient::for_target(&self.target)?;
+        let node = find(&api, &self.node)?;
+        let mut gateway = set_draining(&api, &node, true)?;
+        let deadline = Instant::now() + Duration::from(self.wait);
+        while gateway.attached.is_some_and(|attached| attached > 0) && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(200));
+            gateway = api.get(&format!("/v1/gateways/{node}"))?;
+        }
+        let message = match gateway.attached {
+            Some(0) => {
+                format!("gateway {node} is drained: no sidecar is attached to it, and it can be stopped")
+            }
+            Some(left) => format!("gateway {node} drains: it still has {}", pluralize(left, "sidecar")),
+            None => format!("gateway {node} is marked as drained; it does not say how it is doing"),
+        };
+        output::print(&message)
+    }
+}
+
+impl UndrainArgs {
+    fn run(&self) -> Result<()> {
+        let api = AdminClient::for_target(&self.target)?;
+        let node = find(&api, &self.node)?;
+        set_draining(&api, &node, false)?;
+        output::print(&format!("gateway {node} is in use again"))
+    }
+}
+
+/// The answer to a removal.
+#[derive(Debug, Deserialize)]
+struct GatewayRemovalReply {
+    left: bool,
+}
+
+impl RemoveArgs {
+    fn run(&self) -> Result<()> {
+        let api = AdminClient::for_target(&self.target)?;
+        let node = find(&api, &self.node)?;
+        let removed: GatewayRemovalReply =
+            api.send(&AdminRequest::delete(&format!("/v1/gateways/{node}")))?;
+        output::print(&if removed.left {
+            format!("gateway {node} is removed")
+        } else {
+            format!("gateway {node} is removed; the registry's other members are about to go on without it")
+        })
+    }
+}
+
+fn set_draining(api: &AdminClient, node: &str, draining: bool) -> Result<GatewayDetail> {
+    api.send(&AdminRequest::put(&format!("/v1/gateways/{node}/drain"), &DrainRequest { draining })?)
+}
+
+/// The one gateway that is called `wanted`, or whose node id begins with it.
+fn find(api: &AdminClient, wanted: &str) -> Result<String> {
+    let gateways: Vec<GatewayDetail> = api.get("/v1/gateways")?;
+    Ok(match_gateway(&gateways, wanted)?)
+}
+
+fn match_gateway(gateways: &[GatewayDetail], name_or_prefix: &str) -> Result<String, CliError> {
+    let has_name = |gateway: &&GatewayDetail| gateway.name.as_deref() == Some(name_or_prefix);
+    let named: Vec<&str> = gateways.iter().filter(has_name).map(|gateway| gateway.node.as_str()).collect();
+    match named[..] {
+        [one] => return Ok(one.to_owned()),
+        [] => {}
+        _ => {
+            let message =
+                format!("{} gateways are called {name_or_prefix:?}: {}", named.len(), named.join(", "));
+            return Err(CliError::new("gateway-ambiguous", message).fix("give the node id"));
+        }
+    }
+    let wanted = name_or_prefix.to_ascii_lowercase();
+    let found: Vec<&str> = gateways
+        .iter()
+        .map(|gateway| gateway.node.as_str())
+        .filter(|node| node.starts_with(&wanted))
+        .collect();
+    match found[..] {
+        [one] if !wanted.is_empty() => Ok(one.to_owned()),
+        [] => Err(CliError::new(
+            "gateway-unknown",
+            format!("no gateway of this cluster is called {name_or_prefix:?} or has a node id that begins with that"),
+        )
+        .fix("list them with `causeway gateways`")),
+        _ => Err(CliError::new(
+            "gateway-ambiguous",
+            format!("{name_or_prefix:?} is the beginning of {} node ids: {}", found.len(), found.join(", ")),
+        )
+        .fix("give more of it")),
+    }
+}
+
+fn table(gateways: &[GatewayDetail]) -> String {
+    let header = [
+        "NODE",
+        "NAME",
+        "ROLE",
+        "REGISTRY",
+        "STATE",
+        "ZONE",
+        "ALIVE",
+        "RTT",
+        "LAG",
+        "SIDECARS",
+        "PACKETS/S",
+        "CLUSTER-ADDRS",
+        "LINK-ADDRS",
+    ];
+    let mut table = TextTable::new(header);
+    let count = |value: Option<String>| value.unwrap_or_default();
+    for gateway in gateways {
+        table.row([
+            gateway.node.clone(),
+            gateway.name.clone().unwrap_or_default(),
+            gateway.role.clone(),
+            gateway.registry.clone(),
+            state(gateway).to_owned(),
+            gateway.zone.clone(),
+            gateway.alive.map_or_else(String::new, |answers_probes| {
+                yes_no(is_alive(gateway, answers_probes)).to_owned()
+            }),
+            rtt(gateway.rtt_us),
+            count(gateway.lag.map(|lag| lag.to_string())),
+            count(gateway.attached.map(|attached| attached.to_string())),
+            count(gateway.packets_per_second.map(|rate| rate.to_string())),
+            list(&gateway.cluster_addrs),
+            list(&gateway.link_addrs),
+        ]);
+    }
+    table.to_string()
+}
+
+/// A gateway that is out of use is drained once no sidecar is attached; a silent one has none.
+fn state(gateway: &GatewayDetail) -> &'static str {
+    match (gateway.draining, gateway.attached.unwrap_or(0)) {
+        (false, _) => "in use",
+        (true, 0) => "drained",
+        (true, _) => "draining",
+    }
+}
+
+/// Whether it was heard lately: only then its sidecars are told. One that was never heard counts by its
+/// `answers` to probes, which those that are drained do not give.
+fn is_alive(gateway: &GatewayDetail, answers_probes: bool) -> bool {
+    gateway.attached.is_some() || (answers_probes && gateway.heard_ms_ago.is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn gateway(node: &str, registry: &str, alive: Option<bool>) -> GatewayDetail {
+        GatewayDetail {
+            node: node.into(),
+            name: Some(format!("iad-{node}")),
+            role: "gateway".into(),
+            registry: registry.into(),
+            region: "r".into(),
+            zone: "z".into(),
+            cluster_addrs: vec!["10.0.0.1:7443".into()],
+            link_addrs: vec![],
+            alive,
+            rtt_us: alive.and_then(|alive| alive.then_some(180)),
+            draining: registry == "learner",
+            lag: alive.filter(|alive| *alive).map(|_| 0),
+            attached: alive.filter(|alive| *alive).map(|_| 7),
+            packets_per_second: None,
+            release: None,
+            up_seconds: None,
+            heard_ms_ago: None,
+        }
+    }
+
+    #[test]
+    fn gateways_are_listed() {
+        let gateways = [
+            gateway("01", "leader", None),
+            gateway("02", "learner", Some(true)),
+            gateway("03", "none", Some(false)),
+        ];
+        let expected = "\
+NODE  NAME    ROLE     REGISTRY  STATE     ZONE  ALIVE  RTT    LAG  SIDECARS  PACKETS/S  CLUSTER-ADDRS  LINK-ADDRS
+01    iad-01  gateway  leader    in use    z     -      -      -    -         -          10.0.0.1:7443  -
+02    iad-02  gateway  learner   draining  z     yes    0.2ms  0    7         -          10.0.0.1:7443  -
+03    iad-03  gateway  none      in use    z     no     -      -    -         -          10.0.0.1:7443  -";
+        assert_eq!(table(&gateways), expected);
+    }
+
+    #[test]
+    fn a_drained_gateway_lives_as_long_as_it_is_heard() {
+        let drained = GatewayDetail {
+            attached: Some(0),
+            heard_ms_ago: Some(300),
+            ..gateway("02", "learner", Some(false))
+        };
+        assert_eq!((state(&drained), is_alive(&drained, false)), ("drained", true));
+        let silent = GatewayDetail { attached: None, heard_ms_ago: Some(60_000), ..drained };
+        assert_eq!((state(&silent), is_alive(&silent, true)), ("drained", false));
+        let busy = GatewayDetail { attached: Some(3), ..silent };
+        assert_eq!(state(&busy), "draining");
+    }
+
+    #[test]
+    fn a_gateway_is_found_by_its_name_or_the_beginning_of_its_id() {
+        let mut gateways =
+            [gateway("01ab", "leader", None), gateway("01cd", "voter", None), gateway("02", "voter", None)];
+        assert_eq!(match_gateway(&gateways, "iad-01cd").unwrap(), "01cd");
+        assert_eq!(match_gateway(&gateways, "iad-0").unwrap_err().reason, "gateway-unknown");
+        // a name goes before an id that begins with it
+        gateways[0].name = Some("02".into());
+        assert_eq!(match_gateway(&gateways, "02").unwrap(), "01ab");
+        gateways[1].name = Some("02".into());
+        assert_eq!(match_gateway(&gateways, "02").unwrap_err().reason, "gateway-ambiguous");
+        gateways[0].name = None;
+        gateways[1].name = None;
+        assert_eq!(match_gateway(&gateways, "02").unwrap(), "02");
+        assert_eq!(match_gateway(&gateways, "01CD").unwrap(), "01cd");
+        for (name_or_prefix, reason) in
+            [("01", "gateway-ambiguous"), ("", "gateway-ambiguous"), ("9", "gateway-unknown")]
+        {
+            assert_eq!(
+                match_gateway(&gateways, name_or_prefix).unwrap_err().reason,
+                reason,
+                "{name_or_prefix}"
+            );
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! `causeway import-config`: the configuration of another mesh as documents. No gateway is asked.
+
+use super::documents::{FileArgs, SourceDocument};
+use super::usage_error;
+use crate::failure::CliError;
+use crate::output;
+use anyhow::{Context, Result};
+use causeway_istio::{Conversion, ConvertedDocument, FindingEffect, IstioSettings, convert};
+use clap::ValueEnum;
+use serde_json::Value;
+use std::process::ExitCode;
+
+/// Which mesh the configuration is of.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Convert VirtualServices, DestinationRules and AuthorizationPolicies of Istio
+    Istio(IstioImportArgs),
+}
+
+impl Command {
+    pub(crate) fn run(&self) -> Result<ExitCode> {
+        match self {
+            Self::Istio(args) => args.run(),
+        }
+    }
+}
+
+const ISTIO_HELP: &str = "\
+VirtualServices and DestinationRules become routes, AuthorizationPolicies become access policies. Give all objects of a namespace at once, \
+with its Services and Deployments: they tell which Services a selector or a subset means. Nothing is changed anywhere.
+
+What has no counterpart is listed on standard error, with what to do instead. `not converted` is an object of which nothing was made, `left out` \
+a field that the rest goes without, `note` something that is only worth knowing. No access policy allows more than what it was made of; \
+without one, everybody may call. The exit code is 1 if something was left out or not converted.
+
+Examples:
+  causeway import-config istio -f istio.yaml | causeway apply -f - --dry-run
+  kubectl -n shop get vs,dr,authorizationpolicy,requestauthentication,svc,deploy \\
+      -o yaml | causeway import-config istio -f - -o kubernetes > shop.yaml";
+
+/// What to try where there is no object.
+const INPUT_HINT: &str =
+    "give what `kubectl get virtualservices,destinationrules,authorizationpolicies -o yaml` prints";
+
+/// What to convert, and what the objects do not say.
+#[derive(Debug, clap::Args)]
+#[command(after_help = ISTIO_HELP)]
+pub(crate) struct IstioImportArgs {
+    #[command(flatten)]
+    files: FileArgs,
+    /// The namespace of objects that do not say one
+    #[arg(short = 'n', long, value_name = "NS", default_value = "default")]
+    namespace: String,
+    /// The namespace whose policies are for the whole mesh
+    #[arg(long, value_name = "NS", default_value = "istio-system")]
+    root_namespace: String,
+    /// The trust domain of Istio
+    #[arg(long, value_name = "DOMAIN", default_value = "cluster.local")]
+    trust_domain: String,
+    /// The cluster of the callers that policies allow, with at most one * [default: this one and all that are
+    /// linked]
+    #[arg(long, value_name = "PATTERN")]
+    cluster: Option<String>,
+    /// What to print
+    #[arg(short = 'o', long = "output", value_enum, value_name = "FORMAT", default_value_t)]
+    format: ImportFormat,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+enum ImportFormat {
+    /// Documents for `causeway apply`
+    #[default]
+    Yaml,
+    /// Objects for `kubectl apply`
+    Kubernetes,
+}
+
+impl IstioImportArgs {
+    fn run(&self) -> Result<ExitCode> {
+        if self.files.is_empty() {
+            return Err(usage_error("name the objects with -f FILE, or - for standard input"));
+        }
+        let found = self.files.read().map_err(|error| match error.downcast::<CliError>() {
+            Ok(failure) if failure.reason == "no-documents" => {
+                CliError { fixes: vec![INPUT_HINT.to_owned()], ..failure }.into()
+            }
+            Ok(failure) => failure.into(),
+            Err(error) => error,
+        })?;
+        let conversion = self.convert(&found);
+        if conversion.objects == 0 && conversion.findings.is_empty() {
+            let failure = CliError::new("no-documents", "there is no object of Istio in these files");
+            return Err(failure.fix(INPUT_HINT).into());
+        }
+        output::print(&render(&conversion.documents, self.format)?)?;
+        finding_lines(&conversion, &found).iter().for_each(|line| output::note(line));
+        if self.cluster.is_none() && conversion.documents.iter().any(allows_named_callers) {
+            output::note(
+                "note: access policies allow callers of this cluster, and those of the same names in linked ones that a service is exported to; --cluster names one",
+            );
+        }
+        let complete = conversion.findings.iter().all(|finding| finding.effect == FindingEffect::Note);
+        Ok(if complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
+    fn convert(&self, found: &[SourceDocument]) -> Conversion {
+        let manifests: Vec<Value> = found.iter().map(SourceDocument::value).collect();
+        let settings = IstioSettings {
+            namespace: self.namespace.clone(),
+            root_namespace: self.root_namespace.clone(),
+            trust_domain: self.trust_domain.clone(),
+            cluster: self.cluster.clone(),
+        };
+        convert(&manifests, &settings)
+    }
+}
+
+/// The documents in that format.
+fn render(documents: &[ConvertedDocument], format: ImportFormat) -> Result<String> {
+    let value = match format {
+        ImportFormat::Yaml => ConvertedDocument::to_document,
+        ImportFormat::Kubernetes => ConvertedDocument::to_object,
+    };
+    let texts: Result<Vec<String>, _> =
+        documents.iter().map(|document| serde_saphyr::to_string(&value(document))).collect();
+    Ok(texts.context("cannot write YAML")?.join("---\n"))
+}
+
+/// What is to be said of the objects, each with its file and line.
+fn finding_lines(conversion: &Conversion, found: &[SourceDocument]) -> Vec<String> {
+    let line = |finding: &causeway_istio::ConversionFinding| {
+        let location = found
+            .get(finding.location.manifest)
+            .map(|found| found.location(&finding.location.path(&finding.path)));
+        output::printable(&format!("{}: {finding}", location.unwrap_or_default()))
+    };
+    conversion.findings.iter().map(line).collect()
+}
+
+/// Whether a policy allows callers by their names.
+fn allows_named_callers(document: &ConvertedDocument) -> bool {
+    let rules = document.spec.get("rules").and_then(Value::as_array).into_iter().flatten();
+    document.kind == "AccessPolicy"
+        && rules.into_iter().any(|rule| rule["action"] == "allow" && rule.get("from").is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use causeway_gateway::admin::api::check_documents;
+    use clap::Parser;
+    use std::path::{Path, PathBuf};
+
+    #[derive(Parser)]
+    struct Only {
+        #[command(flatten)]
+        args: IstioImportArgs,
+    }
+
+    fn parse(flags: &[&str]) -> IstioImportArgs {
+        Only::parse_from(["x"].iter().chain(flags)).args
+    }
+
+    /// The manifests that are converted here and, by real processes, in `tests/mesh`.
+    fn examples() -> Vec<PathBuf> {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../kubernetes/istio/examples");
+        let files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+        let mut inputs: Vec<PathBuf> = files.filter(|path| !path.ends_with("expected")).collect();
+        inputs.sort();
+        inputs
+    }
+
+    #[test]
+    fn the_examples_become_the_expected_documents() {
+        let examples = examples();
+        assert_eq!(examples.len(), 10);
+        for path in examples {
+            let args = parse(&["-f", path.to_str().unwrap()]);
+            let conversion = args.convert(&args.files.read().unwrap());
+            let documents: Vec<Value> =
+                conversion.documents.iter().map(ConvertedDocument::to_document).collect();
+            assert_eq!(check_documents(&documents), [], "{}", path.display());
+
+            let findings: String =
+                conversion.findings.iter().map(|finding| format!("# {finding}\n")).collect();
+            let text = findings + &render(&conversion.documents, ImportFormat::Yaml).unwrap();
+            let expected = path.parent().unwrap().join("expected").join(path.file_name().unwrap());
+            let known = std::fs::read_to_string(&expected).unwrap_or_default();
+            assert_eq!(text, known, "{}", expected.display());
+        }
+    }
+
+    #[test]
+    fn what_is_not_converted_is_told_with_its_line() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = "\
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: { name: office }
+spec:
+  rules:
+    - from:
+        - source:
+            ipBlocks: [10.0.0.0/8]
+";
+        std::fs::write(file.path(), text).unwrap();
+        let args = parse(&["-f", file.path().to_str().unwrap(), "-n", "shop"]);
+        let found = args.files.read().unwrap();
+        let conversion = args.convert(&found);
+        let [line] = &finding_lines(&conversion, &found)[..] else { panic!("{conversion:?}") };
+        let start = format!(
+            "{}:8: AuthorizationPolicy shop/office: spec.rules[0].from[0].source.ipBlocks [\"10.0.0.0/8\"]: not converted: ",
+            file.path().display()
+        );
+        assert!(line.starts_with(&start), "{line}");
+        assert!(args.run().is_ok_and(|code| code == ExitCode::FAILURE));
+    }
+
+    #[test]
+    fn objects_of_kubernetes_have_their_namespace_apart() {
+        let document = ConvertedDocument {
+            kind: "Route",
+            name: "a".to_owned(),
+            namespace: "shop".to_owned(),
+            spec: serde_json::json!({}),
+        };
+        let text = render(&[document], ImportFormat::Kubernetes).unwrap();
+        assert!(
+            text.contains("apiVersion: causeway.mesh/v1\n") && text.contains("namespace: shop\n"),
+            "{text}"
+        );
+    }
+}

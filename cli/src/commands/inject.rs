@@ -1,0 +1,189 @@
+//! `causeway inject`: adds sidecars to Kubernetes manifests.
+
+mod installation;
+
+use super::documents::FileArgs;
+use crate::failure::CliError;
+use crate::kube::Kubectl;
+use crate::output;
+use anyhow::Result;
+use causeway_inject::{Error, InjectionResult, InjectionSettings, PinSource, inject};
+use clap::builder::NonEmptyStringValueParser;
+use serde_json::Value;
+
+/// Add a sidecar to the pods in Kubernetes manifests, and print them
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+With --kube-context a pod gets the sidecar that the webhook of that installation would
+add: its image, its resources, and the pin of the cluster. The controller says what it
+serves.
+
+Without, it serves what the Services among the manifests select, and what its annotation
+causeway.mesh/serve says. It joins by its service account: the cluster needs an
+attestor (causeway explain attestor), and the pod's namespace a ConfigMap with the pin
+(causeway ca pin). The image has causeway, nft and ip.
+
+Examples:
+  causeway inject -f shop.yaml --kube-context phx |
+      kubectl --context phx apply -f -
+  causeway inject -f shop.yaml --image IMAGE | kubectl apply -f -
+  kubectl -n shop get deploy,svc -o yaml |
+      causeway inject -f - -n shop --image IMAGE | kubectl apply -f -")]
+pub(crate) struct Args {
+    #[command(flatten)]
+    files: FileArgs,
+    /// The image with causeway, nft and ip [default: with --kube-context that of the installation]
+    #[arg(
+        long,
+        value_name = "IMAGE",
+        value_parser = NonEmptyStringValueParser::new(),
+        required_unless_present = "kube_context"
+    )]
+    image: Option<String>,
+    /// The namespace of manifests that do not say one
+    #[arg(short = 'n', long, value_name = "NS", default_value = "default")]
+    namespace: String,
+    /// The ConfigMap of each namespace whose key `pin` is what `causeway ca pin` prints [default: causeway,
+    /// or none with --kube-context]
+    #[arg(long, value_name = "CONFIGMAP")]
+    pin_config_map: Option<String>,
+    /// For whom the pods' service-account tokens are, as the attestor has it
+    #[arg(long, value_name = "AUDIENCE", default_value = "causeway")]
+    audience: String,
+    /// The Kubernetes cluster whose installation says what sidecars get, by its context in the kubeconfig
+    #[arg(long, value_name = "CONTEXT")]
+    kube_context: Option<String>,
+    /// The namespace that Causeway is installed in there
+    #[arg(long, value_name = "NS", default_value = "causeway-system", requires = "kube_context")]
+    kube_namespace: String,
+}
+
+impl Args {
+    pub(crate) fn run(self) -> Result<()> {
+        if self.files.is_empty() {
+            return Err(super::usage_error("name the manifests with -f FILE, or - for standard input"));
+        }
+        let found = self.files.read().map_err(|error| match error.downcast::<CliError>() {
+            Ok(failure) if failure.reason == "no-documents" => {
+                let fix = "give Kubernetes manifests, such as `kubectl get deploy,svc -o yaml` prints";
+                CliError { fixes: vec![fix.to_owned()], ..failure }.into()
+            }
+            Ok(failure) => failure.into(),
+            Err(error) => error,
+        })?;
+        let mut manifests: Vec<Value> = found.iter().map(super::documents::SourceDocument::value).collect();
+        let settings = self.settings()?;
+        let inject = if self.kube_context.is_some() { inject_without_services } else { inject };
+        let injected = inject(&mut manifests, &self.namespace, &settings).map_err(|(workload, error)| {
+            CliError::new("pod-invalid", format!("{workload} cannot get a sidecar")).cause(error.to_string())
+        })?;
+        for one in &injected {
+            if let Some(reason) = &one.skipped {
+                output::note(&format!("{} gets no sidecar: {reason}", one.workload));
+            }
+        }
+        if injected.is_empty() {
+            output::note("there is no pod in these manifests: they are printed as they are");
+        }
+        let texts: Result<Vec<String>, _> = manifests.iter().map(serde_saphyr::to_string).collect();
+        output::print(texts?.join("---\n").trim_end())
+    }
+
+    /// What sidecars get. A flag wins over what the installation says.
+    fn settings(&self) -> Result<InjectionSettings> {
+        let mut settings = match &self.kube_context {
+            Some(context) => installation::settings(Kubectl { context, namespace: &self.kube_namespace })?,
+            None => InjectionSettings::default(),
+        };
+        if let Some(image) = &self.image {
+            settings.image.clone_from(image);
+        }
+        if let Some(name) = &self.pin_config_map {
+            settings.pin = PinSource::ConfigMap(name.clone());
+        }
+        settings.audience.clone_from(&self.audience);
+        if self.kube_context.is_some() && settings.image.is_empty() {
+            return Err(CliError::new(
+                "image-unknown",
+                "the installation does not say which image sidecars have",
+            )
+            .fix("give --image")
+            .into());
+        }
+        Ok(settings)
+    }
+}
+
+/// Adds a sidecar to each pod without regard to the Services beside it: the controller of an installation
+/// says what pods serve, and says it again when Services change.
+fn inject_without_services(
+    manifests: &mut [Value],
+    namespace: &str,
+    settings: &InjectionSettings,
+) -> Result<Vec<InjectionResult>, (String, Error)> {
+    let mut all = Vec::new();
+    for manifest in manifests {
+        all.extend(match manifest.get_mut("items").and_then(Value::as_array_mut) {
+            Some(items) => inject_without_services(items, namespace, settings)?,
+            None => inject(std::slice::from_mut(manifest), namespace, settings)?,
+        });
+    }
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::Parser;
+    use serde_json::json;
+
+    #[derive(Parser)]
+    struct Only {
+        #[command(flatten)]
+        args: Args,
+    }
+
+    fn parse(line: &str) -> Result<Args, clap::Error> {
+        Only::try_parse_from(std::iter::once("x").chain(line.split(' '))).map(|only| only.args)
+    }
+
+    #[test]
+    fn who_gives_no_manifest_is_told_where_to_get_some() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let line = ["x", "--image", "causeway:1", "-f", file.path().to_str().unwrap()];
+        let error = Only::parse_from(line).args.run().unwrap_err();
+        let fixes = error.downcast::<CliError>().unwrap().fixes;
+        assert!(fixes[0].contains("kubectl get"), "{fixes:?}");
+    }
+
+    #[test]
+    fn an_image_is_needed_where_no_installation_has_one() {
+        let given = parse("-f - --image causeway:1").unwrap().settings().unwrap();
+        let expected = InjectionSettings { image: "causeway:1".to_owned(), ..InjectionSettings::default() };
+        assert_eq!(given, expected);
+        let other = parse("-f - --image causeway:1 --pin-config-map pin --audience mesh").unwrap();
+        let other = other.settings().unwrap();
+        assert_eq!((other.pin, other.audience.as_str()), (PinSource::ConfigMap("pin".to_owned()), "mesh"));
+        assert!(parse("-f -").unwrap_err().to_string().contains("--image"));
+        assert!(parse("-f - --kube-context phx").is_ok());
+    }
+
+    #[test]
+    fn with_a_controller_the_services_beside_a_pod_say_nothing() {
+        let pod = json!({
+            "kind": "Pod", "apiVersion": "v1", "metadata": { "name": "a", "labels": { "app": "a" } },
+            "spec": { "containers": [{ "name": "app" }] },
+        });
+        let service = json!({
+            "kind": "Service", "apiVersion": "v1", "metadata": { "name": "a" },
+            "spec": { "selector": { "app": "a" }, "ports": [{ "port": 80 }] },
+        });
+        let list = || [json!({ "kind": "List", "apiVersion": "v1", "items": [pod, service] })];
+        let settings = InjectionSettings { image: "causeway:1".to_owned(), ..InjectionSettings::default() };
+        let (mut alone, mut together) = (list(), list());
+        assert_eq!(inject_without_services(&mut alone, "shop", &settings).unwrap().len(), 1);
+        inject(&mut together, "shop", &settings).unwrap();
+        let serves = |list: &[Value]| list[0].to_string().contains("--serve=a.shop:80");
+        assert_eq!((serves(&alone), serves(&together)), (false, true));
+    }
+}

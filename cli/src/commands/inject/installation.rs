@@ -1,0 +1,93 @@
+//! What the webhook of an installation gives to sidecars, by the arguments of its controller.
+
+use crate::failure::CliError;
+use crate::kube::{Kubectl, KubectlGatewayPod, text};
+use anyhow::Result;
+use causeway_inject::{CaptureInstaller, InjectionSettings, PinSource};
+
+/// The container of a gateway's pod that is the webhook.
+const CONTROLLER_CONTAINER: &str = "controller";
+/// The port on which the agent of a node listens.
+const AGENT_PORT: u16 = 7449;
+
+/// The settings of the installation that `kubectl` leads to.
+pub(super) fn settings(kubectl: Kubectl<'_>) -> Result<InjectionSettings> {
+    let gateway = KubectlGatewayPod::find(kubectl)?;
+    let arguments: Vec<&str> = gateway.arguments(CONTROLLER_CONTAINER).collect();
+    let pin = PinSource::Text(pin(kubectl, &format!("{}-pin", gateway.prefix))?);
+    Ok(InjectionSettings { pin, ..parse_arguments(&arguments) })
+}
+
+/// What these arguments say.
+fn parse_arguments(arguments: &[&str]) -> InjectionSettings {
+    let one = |flag: &str| values(arguments, flag).next().map(str::to_owned);
+    let defaults = InjectionSettings::default();
+    let has_agents = arguments.contains(&"--agents");
+    InjectionSettings {
+        image: one("--sidecar-image").unwrap_or(defaults.image),
+        pull_policy: one("--sidecar-pull-policy"),
+        pull_secrets: values(arguments, "--sidecar-pull-secret").map(str::to_owned).collect(),
+        capture: if has_agents { CaptureInstaller::Agent(AGENT_PORT) } else { CaptureInstaller::Privileged },
+        domain: one("--cluster-domain").unwrap_or(defaults.domain),
+        cpu: one("--sidecar-cpu").unwrap_or(defaults.cpu),
+        memory: one("--sidecar-memory").unwrap_or(defaults.memory),
+        cpu_limit: one("--sidecar-cpu-limit"),
+        memory_limit: one("--sidecar-memory-limit"),
+        log: one("--sidecar-log").unwrap_or(defaults.log),
+        ..InjectionSettings::default()
+    }
+}
+
+/// The values that `--flag=VALUE` gives.
+fn values<'a>(arguments: &'a [&'a str], flag: &'a str) -> impl Iterator<Item = &'a str> {
+    arguments.iter().filter_map(move |argument| argument.strip_prefix(flag)?.strip_prefix('='))
+}
+
+/// The pin in this ConfigMap.
+fn pin(kubectl: Kubectl<'_>, name: &str) -> Result<String> {
+    let map = kubectl.start(&["get", "configmap", name, "--output=json"]).object();
+    let map = map.map_err(|error| {
+        kubectl.explain(
+            &error,
+            format!("the ConfigMap {name}, which says where the mesh cluster is, cannot be read"),
+        )
+    })?;
+    match text(&map, "/data/pin") {
+        "" => Err(CliError::new("pin-missing", format!("the ConfigMap {name} has no pin"))
+            .fix("wait until the gateways have started, if Causeway was just installed")
+            .into()),
+        pin => Ok(pin.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_arguments_of_the_controller_are_the_settings_of_sidecars() {
+        let arguments = [
+            "--prefix=mesh-causeway",
+            "--sidecar-image=registry.example/causeway:0.1.0",
+            "--sidecar-pull-policy=IfNotPresent",
+            "--sidecar-pull-secret=a",
+            "--sidecar-pull-secret=b",
+            "--sidecar-cpu=20m",
+            "--sidecar-memory-limit=128Mi",
+            "--cluster-domain=corp.example",
+            "--agents",
+        ];
+        let expected = InjectionSettings {
+            image: "registry.example/causeway:0.1.0".to_owned(),
+            pull_policy: Some("IfNotPresent".to_owned()),
+            pull_secrets: vec!["a".to_owned(), "b".to_owned()],
+            capture: CaptureInstaller::Agent(AGENT_PORT),
+            cpu: "20m".to_owned(),
+            memory_limit: Some("128Mi".to_owned()),
+            domain: "corp.example".to_owned(),
+            ..InjectionSettings::default()
+        };
+        assert_eq!(parse_arguments(&arguments), expected);
+        assert_eq!(parse_arguments(&arguments[..1]).capture, CaptureInstaller::Privileged);
+    }
+}

@@ -1,0 +1,187 @@
+//! `causeway policy`: what access policies say.
+
+mod report;
+
+use super::usage_error;
+use crate::api::AdminClient;
+use crate::context::ClusterArgs;
+use crate::output::{OutputArgs, TextTable};
+use anyhow::Result;
+use causeway_gateway::admin::api::{
+    AccessTestDecision, AccessTestRequest, AccessTestResponse, HttpTestRequest,
+};
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+/// What `causeway policy` can do.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Ask whether a caller may do something, and which rule says so
+    Test(PolicyTestArgs),
+    /// List whom policies in dry-run mode would have refused
+    Report(report::PolicyReportArgs),
+}
+
+impl Command {
+    pub(crate) fn run(&self) -> Result<ExitCode> {
+        match self {
+            Self::Test(args) => args.run(),
+            Self::Report(args) => args.run().map(|()| ExitCode::SUCCESS),
+        }
+    }
+}
+
+const TEST_HELP: &str = "\
+The gateway answers from its replica of the registry, by what the sidecars of the service decide by: its exports, its ports and \
+its access policies. Nobody needs to run. The exit code is 1 if the caller may not.
+
+Without --method, --path, --host, --header and --claim it is about a connection whose bytes nobody reads: a rule that allows only \
+some requests does not allow it, and one that denies some requests denies it. Claims are taken for those of a valid token: that of the \
+issuer in --claim iss=ISSUER, or else of one that each policy believes. Its keys are not asked for.
+
+Examples:
+  causeway policy test --from shop/web --to payments.shop:80
+  causeway policy test --from shop/web --to payments.shop:80 --path /refunds
+  causeway policy test --from shop/web --to pay.shop:80 --claim groups=admin
+  causeway policy test --from spiffe://phx.mesh/ns/a/sa/b --to dns.ops:53/udp";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = TEST_HELP)]
+pub(crate) struct PolicyTestArgs {
+    /// Who calls: NAMESPACE/ACCOUNT of this cluster, or a SPIFFE ID
+    #[arg(long, value_name = "IDENTITY")]
+    from: String,
+    /// What is called; /udp after the port of datagrams
+    #[arg(long, value_name = "SERVICE.NAMESPACE:PORT")]
+    to: String,
+    /// The method of an HTTP request; GET unless given
+    #[arg(long, value_name = "METHOD")]
+    method: Option<String>,
+    /// Its path; / unless given
+    #[arg(long, value_name = "PATH")]
+    path: Option<String>,
+    /// The host that it names
+    #[arg(long, value_name = "HOST")]
+    host: Option<String>,
+    /// A field of its header; can be given more than once
+    #[arg(long = "header", value_name = "NAME=VALUE")]
+    headers: Vec<String>,
+    /// A claim of the end user's token, one inside of another as 'realm_access[roles]=admin'; can be given more than once
+    #[arg(long = "claim", value_name = "NAME=VALUE")]
+    claims: Vec<String>,
+    #[command(flatten)]
+    output: OutputArgs,
+    #[command(flatten)]
+    target: ClusterArgs,
+}
+
+impl PolicyTestArgs {
+    fn run(&self) -> Result<ExitCode> {
+        let response: AccessTestResponse =
+            AdminClient::for_target(&self.target)?.post("/v1/access/test", &self.query()?)?;
+        self.output.show(&response, table)?;
+        Ok(if response.ruling.allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
+    fn query(&self) -> Result<AccessTestRequest> {
+        let defaults = HttpTestRequest::default();
+        let request = HttpTestRequest {
+            method: self.method.clone().unwrap_or(defaults.method),
+            path: self.path.clone().unwrap_or(defaults.path),
+            host: self.host.clone(),
+            headers: parse_pairs("--header", &self.headers)?,
+            claims: parse_pairs("--claim", &self.claims)?,
+        };
+        let given = [&self.method, &self.path, &self.host].iter().any(|part| part.is_some())
+            || !self.headers.is_empty()
+            || !self.claims.is_empty();
+        Ok(AccessTestRequest {
+            from: self.from.clone(),
+            to: self.to.clone(),
+            request: given.then_some(request),
+        })
+    }
+}
+
+/// The values of each name.
+fn parse_pairs(flag: &str, pairs: &[String]) -> Result<BTreeMap<String, Vec<String>>> {
+    let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for pair in pairs {
+        let (name, value) =
+            pair.split_once('=').ok_or_else(|| usage_error(format!("{flag} {pair}: write NAME=VALUE")))?;
+        all.entry(name.to_owned()).or_default().push(value.to_owned());
+    }
+    Ok(all)
+}
+
+fn table(response: &AccessTestResponse) -> String {
+    let mut table = TextTable::without_header();
+    table.field("from", response.from.clone());
+    table.field("to", response.to.clone());
+    ruling(&mut table, "answer", &response.ruling);
+    if let Some(dry_run) = &response.dry_run {
+        ruling(&mut table, "dry run", dry_run);
+    }
+    table.to_string()
+}
+
+fn ruling(table: &mut TextTable, name: &str, ruling: &AccessTestDecision) {
+    // what access policies say begins with the outcome
+    let has_outcome = ruling.message.starts_with("allowed") || ruling.message.starts_with("denied");
+    let text = if has_outcome { ruling.message.clone() } else { format!("denied: {}", ruling.message) };
+    table.field(name, text);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::Parser;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        test: PolicyTestArgs,
+    }
+
+    fn query(flags: &str) -> Result<AccessTestRequest> {
+        let line = format!("x --from shop/web --to pay.shop:80 {flags}");
+        Line::try_parse_from(line.split_whitespace()).unwrap().test.query()
+    }
+
+    #[test]
+    fn it_is_about_a_request_if_anything_of_one_is_said() {
+        assert_eq!(query("").unwrap().request, None);
+        assert_eq!(query("--method GET").unwrap().request, Some(HttpTestRequest::default()));
+        let request = query("--path /x --header a=1 --header a=2=3 --claim sub=me").unwrap().request.unwrap();
+        assert_eq!((request.method.as_str(), request.path.as_str()), ("GET", "/x"));
+        assert_eq!(
+            (&request.headers["a"], &request.claims["sub"]),
+            (&vec!["1".into(), "2=3".into()], &vec!["me".into()])
+        );
+        assert!(query("--claim sub").unwrap_err().to_string().contains("NAME=VALUE"));
+    }
+
+    #[test]
+    fn the_answer_says_why_and_what_a_dry_run_would() {
+        let ruling = |allowed, message: &str| AccessTestDecision {
+            allowed,
+            reason: String::new(),
+            message: message.to_owned(),
+            rule: None,
+        };
+        let response = AccessTestResponse {
+            revision: 7,
+            from: "spiffe://iad.mesh/ns/shop/sa/web".into(),
+            to: "pay.shop:80".into(),
+            ruling: ruling(false, "service pay.shop has no port 80"),
+            dry_run: Some(ruling(true, "allowed by access policy a.b rule 0 (allow)")),
+            warnings: vec![],
+        };
+        let expected = "\
+from     spiffe://iad.mesh/ns/shop/sa/web
+to       pay.shop:80
+answer   denied: service pay.shop has no port 80
+dry run  allowed by access policy a.b rule 0 (allow)";
+        assert_eq!(table(&response), expected);
+    }
+}

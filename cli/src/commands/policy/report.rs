@@ -1,0 +1,139 @@
+//! `causeway policy report`: whom access policies in dry-run mode would have refused.
+
+use crate::api::AdminClient;
+use crate::context::ClusterArgs;
+use crate::output::{self, OutputArgs, TextTable, instant, list};
+use anyhow::Result;
+use causeway_gateway::admin::api::{AccessReport, DryRunRefusalInfo};
+
+const AFTER_HELP: &str = "\
+The sidecars of a service tell their gateways every 5 s whom its policies with `mode: dry-run` would have refused, and this asks every \
+gateway of the cluster. When a policy of the service changes, its counts begin anew: what is left is what the policies of today would \
+refuse. A gateway that stops forgets what it counted.
+
+RULE is the one that denies, counted from 0; a dash means that no rule allows it. ASKED FOR is what the last one asked for.
+
+Examples:
+  causeway policy report
+  causeway authz report                    the same
+  causeway policy report -o json | jq -r '.refusals[].caller'";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct PolicyReportArgs {
+    #[command(flatten)]
+    output: OutputArgs,
+    #[command(flatten)]
+    target: ClusterArgs,
+}
+
+impl PolicyReportArgs {
+    pub(super) fn run(&self) -> Result<()> {
+        let report: AccessReport = AdminClient::for_target(&self.target)?.get("/v1/access/report")?;
+        self.output.show(&report, table)?;
+        notes(&report).iter().for_each(|line| output::note(line));
+        Ok(())
+    }
+}
+
+fn table(report: &AccessReport) -> String {
+    if report.refusals.is_empty() && report.others == 0 {
+        return empty_report_message(report);
+    }
+    let mut table =
+        TextTable::new(["SERVICE", "POLICY", "RULE", "CALLER", "COUNT", "LAST SEEN", "ASKED FOR"]);
+    for DryRunRefusalInfo { service, policies, rule, caller, count, last_at, last } in &report.refusals {
+        table.row([
+            service.clone(),
+            list(policies),
+            rule.map(|rule| rule.to_string()).unwrap_or_default(),
+            caller.clone(),
+            count.to_string(),
+            instant(*last_at),
+            last.clone(),
+        ]);
+    }
+    table.to_string()
+}
+
+/// What an empty report says, and since when.
+fn empty_report_message(report: &AccessReport) -> String {
+    let Some(since) = report.policies.iter().map(|policy| policy.since).max() else {
+        return "no access policy is in dry-run mode".to_owned();
+    };
+    let qualifier = if report.silent.is_empty() { "" } else { " that the gateways which answered know of" };
+    format!("no dry-run policy would have refused anything{qualifier} since {}", instant(since))
+}
+
+/// What is missing.
+fn notes(report: &AccessReport) -> Vec<String> {
+    let unresponsive = report.silent.iter().map(|node| {
+        format!(
+            "# gateway {node} did not answer: what sidecars told it is missing; `causeway check` says more"
+        )
+    });
+    let others = (report.others > 0)
+        .then(|| format!("# {} more were counted, of callers too many to tell apart", report.others));
+    unresponsive.chain(others).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use causeway_gateway::admin::api::DryRunPolicyInfo;
+
+    fn report(policies: &[u64], refusals: Vec<DryRunRefusalInfo>) -> AccessReport {
+        let policy = |&since: &u64| DryRunPolicyInfo { policy: "a.b".into(), service: "*.b".into(), since };
+        AccessReport {
+            policies: policies.iter().map(policy).collect(),
+            refusals,
+            others: 0,
+            silent: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn refusals_are_listed_with_the_rule_if_one_denies() {
+        let denied = DryRunRefusalInfo {
+            service: "pay.shop".into(),
+            policies: vec!["callers.shop".into()],
+            rule: Some(1),
+            caller: "spiffe://iad.mesh/ns/shop/sa/job".into(),
+            count: 17,
+            last_at: 1_800_000_000,
+            last: "GET /refunds".into(),
+        };
+        let closed = DryRunRefusalInfo {
+            policies: vec!["a.b".into(), "c.d".into()],
+            rule: None,
+            count: 1,
+            last: "port 5432".into(),
+            ..denied.clone()
+        };
+        let expected = "\
+SERVICE   POLICY        RULE  CALLER                            COUNT  LAST SEEN             ASKED FOR
+pay.shop  callers.shop  1     spiffe://iad.mesh/ns/shop/sa/job  17     2027-01-15T08:00:00Z  GET /refunds
+pay.shop  a.b,c.d       -     spiffe://iad.mesh/ns/shop/sa/job  1      2027-01-15T08:00:00Z  port 5432";
+        assert_eq!(table(&report(&[1], vec![denied, closed])), expected);
+    }
+
+    #[test]
+    fn an_empty_report_says_since_when_and_how_much_it_knows() {
+        assert_eq!(table(&report(&[], Vec::new())), "no access policy is in dry-run mode");
+        let mut nothing = report(&[5, 1_800_000_000, 7], Vec::new());
+        let since = "since 2027-01-15T08:00:00Z";
+        assert_eq!(table(&nothing), format!("no dry-run policy would have refused anything {since}"));
+        assert!(notes(&nothing).is_empty());
+        nothing.silent = vec!["0000000000000002".into()];
+        let qualifier = "that the gateways which answered know of";
+        assert_eq!(
+            table(&nothing),
+            format!("no dry-run policy would have refused anything {qualifier} {since}")
+        );
+        nothing.others = 3;
+        assert!(table(&nothing).starts_with("SERVICE"), "there was something");
+        let notes = notes(&nothing);
+        assert!(notes[0].starts_with("# gateway 0000000000000002 did not answer"), "{notes:?}");
+        assert!(notes[1].starts_with("# 3 more"), "{notes:?}");
+    }
+}

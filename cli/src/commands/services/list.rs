@@ -1,0 +1,243 @@
+//! Pages of services: the first ones, or all of them as they come.
+
+use super::rows::ServiceRows;
+use super::{SortOrderArg, table_width, value_name};
+use crate::api::{AdminClient, AdminRequest};
+use crate::failure::CliError;
+use crate::output::{self, ListFormat, OutputArgs};
+use anyhow::Result;
+use causeway_gateway::admin::api::{ServiceInfo, ServiceOrder, ServicePage};
+use causeway_model::ServiceName;
+use std::collections::BTreeMap;
+
+/// The largest page that the admin API gives.
+const MAX_PAGE_SIZE: u16 = 1000;
+/// The most services that are put in order here.
+const MAX_SORTED: usize = 100_000;
+
+/// Which services are listed, and how.
+pub(super) struct ServiceLister<'a> {
+    pub(super) api: &'a AdminClient,
+    pub(super) request: AdminRequest,
+    pub(super) after: Option<&'a ServiceName>,
+    pub(super) order: SortOrderArg,
+    pub(super) format: ListFormat,
+}
+
+impl ServiceLister<'_> {
+    /// Shows the first `limit` services.
+    pub(super) fn first(&self, limit: u16) -> Result<()> {
+        let sort = value_name(&self.order).filter(|_| self.order != SortOrderArg::Name);
+        let request = self.request.clone().query("sort", sort.as_deref());
+        let mut page = page(self.api, &request, limit, self.after.map(ToString::to_string).as_deref())?;
+        // a page that looked at many services without finding enough has a next one
+        while let Some((room, next)) = remaining(&page, limit) {
+            let more = self::page(self.api, &request, room, Some(&next))?;
+            page.took_us += more.took_us;
+            page.looked_at += more.looked_at;
+            page.idle += more.idle;
+            page.services.extend(more.services);
+            page.next = more.next.filter(|after| advances(&next, after));
+        }
+        self.show(&page)?;
+        self.print_notes(&page);
+        Ok(())
+    }
+
+    /// Shows every service, each page as it comes: no more than one is held.
+    pub(super) fn all(&self) -> Result<()> {
+        let mut printer = ServicePrinter::new(self.format);
+        let mut after = self.after.map(ToString::to_string);
+        loop {
+            let page = page(self.api, &self.request, MAX_PAGE_SIZE, after.as_deref())?;
+            printer.show(&page.services)?;
+            match page.next {
+                // a page that does not lead on would be asked for again and again
+                Some(next) if after.as_ref().is_none_or(|after| advances(after, &next)) => after = Some(next),
+                _ => return printer.finish(),
+            }
+        }
+    }
+
+    /// Shows every service in another order than by name, which needs all of them here.
+    pub(super) fn all_sorted(&self) -> Result<()> {
+        let sort = ServiceOrder::from(self.order);
+        let mut sorted: BTreeMap<_, ServiceInfo> = BTreeMap::new();
+        let mut after: Option<String> = None;
+        loop {
+            let page = page(self.api, &self.request, MAX_PAGE_SIZE, after.as_deref())?;
+            sorted.extend(page.services.into_iter().map(|service| (sort.key(&service), service)));
+            if sorted.len() > MAX_SORTED {
+                return Err(too_many_error(&value_name(&self.order).unwrap_or_default()).into());
+            }
+            match page.next {
+                Some(next) if after.as_ref().is_none_or(|after| advances(after, &next)) => after = Some(next),
+                _ => break,
+            }
+        }
+        let mut printer = ServicePrinter::new(self.format);
+        for service in sorted.into_values() {
+            printer.push(service)?;
+        }
+        printer.finish()
+    }
+
+    fn show(&self, page: &ServicePage) -> Result<()> {
+        match self.format {
+            ListFormat::Json => {
+                OutputArgs { format: output::OutputFormat::Json }.show(page, |_| String::new())
+            }
+            ListFormat::Yaml => {
+                OutputArgs { format: output::OutputFormat::Yaml }.show(page, |_| String::new())
+            }
+            format => {
+                let mut printer = ServicePrinter::new(format);
+                printer.show(&page.services)?;
+                printer.finish()
+            }
+        }
+    }
+
+    /// What the page itself does not say, for people.
+    fn print_notes(&self, page: &ServicePage) {
+        let shown = page.services.len();
+        match (page.next.as_deref(), page.matched) {
+            (Some(next), _) => output::note(&format!(
+                "# there are more than {shown}; --all shows every one, --after {} the next ones",
+                output::printable(next)
+            )),
+            (None, Some(all)) if all > shown as u64 => {
+                output::note(&format!("# there are {all}; --limit N shows more, --all every one"));
+            }
+            _ => {}
+        }
+        if page.idle > 0 {
+            output::note(&format!(
+                "# {} without an endpoint for a day are left out; --idle shows them",
+                page.idle
+            ));
+        }
+        if self.format == ListFormat::Wide {
+            output::note(&timing_note(page));
+        }
+    }
+}
+
+fn timing_note(page: &ServicePage) -> String {
+    let (whole, rest) = (page.took_us / 1000, page.took_us % 1000 / 100);
+    let node = output::printable(&page.node);
+    format!("# gateway {node} at revision {}: {whole}.{rest} ms, {} looked at", page.revision, page.looked_at)
+}
+
+fn too_many_error(order: &str) -> CliError {
+    CliError::new("too_many_services", format!("cannot put all services in the order of --sort {order}"))
+        .cause(format!("there are more than {MAX_SORTED}, and all of them would have to be held in memory"))
+        .fix("ask for fewer: --namespace, --name, --cluster, --region")
+        .fix("leave out --sort: by name there is no limit")
+}
+
+fn page(api: &AdminClient, request: &AdminRequest, limit: u16, after: Option<&str>) -> Result<ServicePage> {
+    api.send(&request.clone().query("limit", Some(&limit.to_string())).query("after", after))
+}
+
+/// How many services still fit after a page, and where the next one begins; nothing when it is full, or the last.
+fn remaining(page: &ServicePage, limit: u16) -> Option<(u16, String)> {
+    let shown = u16::try_from(page.services.len()).unwrap_or(u16::MAX);
+    let remaining = limit.checked_sub(shown).filter(|remaining| *remaining > 0)?;
+    Some((remaining, page.next.clone()?))
+}
+
+/// Whether the page after `next` comes after the page after `after`.
+fn advances(after: &str, next: &str) -> bool {
+    matches!((after.parse::<ServiceName>(), next.parse::<ServiceName>()), (Ok(after), Ok(next)) if after < next)
+}
+
+/// Writes services as they come.
+struct ServicePrinter {
+    format: ListFormat,
+    rows: Option<ServiceRows>,
+    buffered: Vec<ServiceInfo>,
+}
+
+impl ServicePrinter {
+    fn new(format: ListFormat) -> Self {
+        Self { format, rows: table_width(format).map(ServiceRows::new), buffered: Vec::new() }
+    }
+
+    fn show(&mut self, services: &[ServiceInfo]) -> Result<()> {
+        if let Some(rows) = &mut self.rows {
+            return if services.is_empty() {
+                Ok(())
+            } else {
+                output::print(&rows.render_batch("", services))
+            };
+        }
+        for service in services {
+            match self.format {
+                ListFormat::Yaml => output::print_yaml_document(service)?,
+                ListFormat::Name => output::print(&output::printable(&service.name))?,
+                _ => output::print_json_line(service)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Shows `service` together with others.
+    fn push(&mut self, service: ServiceInfo) -> Result<()> {
+        self.buffered.push(service);
+        if self.buffered.len() < usize::from(MAX_PAGE_SIZE) {
+            return Ok(());
+        }
+        let buffered = std::mem::take(&mut self.buffered);
+        self.show(&buffered)
+    }
+
+    /// Shows what is left; a table without rows has its header.
+    fn finish(mut self) -> Result<()> {
+        let buffered = std::mem::take(&mut self.buffered);
+        self.show(&buffered)?;
+        match &mut self.rows {
+            Some(rows) => output::print(&rows.render_batch("", &[])),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::service;
+    use super::*;
+
+    fn page(services: usize, next: Option<&str>) -> ServicePage {
+        ServicePage {
+            node: "01".into(),
+            revision: 7,
+            took_us: 1290,
+            looked_at: 101,
+            matched: None,
+            services: vec![service("a.b"); services],
+            next: next.map(str::to_owned),
+            idle: 0,
+            warnings: vec![],
+        }
+    }
+
+    #[test]
+    fn a_page_with_room_and_a_next_one_is_filled_up() {
+        assert_eq!(remaining(&page(3, Some("x.y")), 5), Some((2, "x.y".into())));
+        assert_eq!((remaining(&page(5, Some("x.y")), 5), remaining(&page(3, None), 5)), (None, None));
+    }
+
+    #[test]
+    fn pages_lead_on_in_the_order_of_namespaces() {
+        assert!(advances("z.a", "a.b") && advances("a.b", "b.b"));
+        for next in ["a.b", "z.a", "nonsense"] {
+            assert!(!advances("a.b", next), "{next}");
+        }
+    }
+
+    #[test]
+    fn the_gateways_time_is_told() {
+        assert_eq!(timing_note(&page(0, None)), "# gateway 01 at revision 7: 1.2 ms, 101 looked at");
+    }
+}

@@ -1,0 +1,153 @@
+//! `causeway services --watch`: everything there is, then what changes, over connections that may end and gateways that may go.
+
+mod printer;
+mod tracker;
+
+use crate::api::{AdminClient, AdminRequest, WatchStream, watch_ended};
+use crate::failure::CliError;
+use crate::output::{self, ListFormat, OutputClosed};
+use anyhow::{Error, Result};
+use causeway_gateway::admin::api::ServiceEvent;
+use printer::WatchPrinter;
+use std::time::{Duration, Instant};
+use tracker::WatchTracker;
+
+/// The pauses before another try: each is twice the one before.
+const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// Reasons for which another try, or another gateway, would be told the same.
+const PERMANENT_REASONS: [&str; 3] = ["unauthorized", "invalid-request", "no-such-path"];
+
+/// Shows events until standard output is closed, or no gateway has told anything for `patience`.
+pub(super) fn run(
+    api: &AdminClient,
+    request: &AdminRequest,
+    format: ListFormat,
+    timeout: Duration,
+) -> Result<()> {
+    let mut tracker = WatchTracker::new(printer::fingerprint_for(format));
+    let mut printer = WatchPrinter::new(format);
+    // one that cannot be reached at all is an error at once
+    let mut watch = api.watch(request)?;
+    let mut backoff = WatchBackoff::new(timeout);
+    loop {
+        let cause = show(&mut watch, &mut tracker, &mut printer, &mut backoff)?;
+        watch = reconnect(api, request, &tracker, &mut backoff, cause)?;
+    }
+}
+
+/// Shows what comes over a connection; returns why it ended.
+fn show(
+    watch: &mut WatchStream,
+    tracker: &mut WatchTracker,
+    printer: &mut WatchPrinter,
+    backoff: &mut WatchBackoff,
+) -> Result<Error> {
+    loop {
+        let event = match watch.next::<ServiceEvent>() {
+            Ok(Some(event)) => event,
+            Ok(None) => {
+                return Ok(watch_ended("the gateway closed the connection; it may be stopping").into());
+            }
+            Err(error) => return Ok(error),
+        };
+        backoff.reset();
+        let ends_batch = matches!(event, ServiceEvent::Synced { .. } | ServiceEvent::Cursor { .. });
+        for update in tracker.apply(event) {
+            printer.show(update)?;
+        }
+        if ends_batch {
+            printer.flush()?;
+        }
+    }
+}
+
+/// Connects again, to any gateway of the context, so that the next one goes on where `known` is.
+fn reconnect(
+    api: &AdminClient,
+    request: &AdminRequest,
+    tracker: &WatchTracker,
+    backoff: &mut WatchBackoff,
+    cause: Error,
+) -> Result<WatchStream> {
+    let mut last = cause;
+    output::note(&format!("# the watch was cut off ({}); connecting again", reason(&last)));
+    loop {
+        let Some(delay) = backoff.delay() else { return Err(last) };
+        std::thread::sleep(delay);
+        api.use_next_gateway();
+        match api.watch(&resume_request(request, tracker)) {
+            Ok(watch) => {
+                output::note(&format!("# the watch goes on at {}", api.address()));
+                return Ok(watch);
+            }
+            Err(error) if is_permanent(&error) => return Err(error),
+            Err(error) => last = error,
+        }
+    }
+}
+
+fn resume_request(request: &AdminRequest, tracker: &WatchTracker) -> AdminRequest {
+    let anew = (tracker.cursor().is_some() && !tracker.is_complete()).then_some("true");
+    request.clone().query("resume", tracker.cursor()).query("anew", anew)
+}
+
+fn reason(error: &Error) -> String {
+    match error.downcast_ref::<CliError>() {
+        Some(failure) => failure.causes.first().unwrap_or(&failure.message).clone(),
+        None => error.to_string(),
+    }
+}
+
+fn is_permanent(error: &Error) -> bool {
+    let reason = error.downcast_ref::<CliError>().map(|failure| failure.reason.as_str());
+    error.is::<OutputClosed>() || reason.is_some_and(|reason| PERMANENT_REASONS.contains(&reason))
+}
+
+/// When something was last heard, and how often it was tried to connect since.
+struct WatchBackoff {
+    timeout: Duration,
+    reset: Instant,
+    delay: Duration,
+}
+
+impl WatchBackoff {
+    fn new(timeout: Duration) -> Self {
+        Self { timeout, reset: Instant::now(), delay: BACKOFF_RANGE.0 }
+    }
+
+    fn reset(&mut self) {
+        *self = Self::new(self.timeout);
+    }
+
+    /// How long to wait before the next try; nothing when it has lasted too long.
+    fn delay(&mut self) -> Option<Duration> {
+        let delay = self.delay;
+        self.delay = (delay * 2).min(BACKOFF_RANGE.1);
+        (self.reset.elapsed() < self.timeout).then_some(delay)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tries_become_rarer_and_end() {
+        let mut backoff = WatchBackoff::new(Duration::from_secs(3600));
+        let pauses: Vec<u128> =
+            std::iter::from_fn(|| backoff.delay()).take(7).map(|delay| delay.as_millis()).collect();
+        assert_eq!(pauses, [100, 200, 400, 800, 1600, 2000, 2000]);
+        backoff.reset();
+        assert_eq!(backoff.delay(), Some(BACKOFF_RANGE.0));
+        assert_eq!(WatchBackoff::new(Duration::ZERO).delay(), None);
+    }
+
+    #[test]
+    fn a_refusal_that_stays_ends_the_watch() {
+        assert!(is_permanent(&CliError::new("unauthorized", "no").into()));
+        assert!(
+            !is_permanent(&CliError::new("behind", "wait").into())
+                && !is_permanent(&watch_ended("cut").into())
+        );
+    }
+}

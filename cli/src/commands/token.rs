@@ -1,0 +1,252 @@
+//! `causeway token`: what workloads and gateways join this cluster with.
+
+use super::listing::ListingArgs;
+use super::spec::{ServiceArg, TokenIdArg, merge};
+use super::usage_error;
+use crate::api::AdminClient;
+use crate::context::ClusterArgs;
+use crate::output::{self, OutputArgs, TextTable, list, relative};
+use crate::value_parsers::integer_in;
+use anyhow::Result;
+use causeway_gateway::admin::api::{CreateTokenRequest, CreatedToken, MAX_TOKEN_USES, TokenInfo};
+use causeway_gateway::admin::pluralize;
+use causeway_model::Label;
+use causeway_runtime::ConfigDuration;
+use clap::ValueEnum;
+use std::time::SystemTime;
+
+/// What `causeway token` can do.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Make a token; it is printed once and stored nowhere
+    Create(TokenCreateArgs),
+    /// List the tokens of this cluster, without their secrets
+    List(TokenListArgs),
+    /// Make a token worthless; who joined with it stays
+    Revoke(TokenRevokeArgs),
+}
+
+impl Command {
+    pub(crate) fn run(&self) -> Result<()> {
+        match self {
+            Self::Create(args) => args.run(),
+            Self::List(args) => args.run(),
+            Self::Revoke(args) => args.run(),
+        }
+    }
+}
+
+const CREATE_HELP: &str = "\
+Only the token goes to standard output, so that it can be caught; what is to know about it goes to standard error.
+
+Examples:
+  # for a workload that serves payments.shop
+  causeway token create --service payments.shop:80/http
+  # for one that only calls others
+  causeway token create --account checkout --namespace shop
+  # for two further gateways of this cluster
+  causeway token create --role gateway --uses 2 --ttl 30m
+  # other users of a machine see command lines, but not what is piped
+  causeway token create | causeway sidecar --token-file /dev/stdin";
+
+/// Who joins with a token.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+enum TokenRoleArg {
+    /// A sidecar with its workload
+    #[default]
+    Workload,
+    /// A gateway that may sign certificates and vote
+    Gateway,
+    /// A gateway that only forwards
+    Forwarder,
+}
+
+impl TokenRoleArg {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Workload => "workload",
+            Self::Gateway => "gateway",
+            Self::Forwarder => "forwarder",
+        }
+    }
+}
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = CREATE_HELP)]
+pub(crate) struct TokenCreateArgs {
+    /// Who joins with it
+    #[arg(long, value_enum, default_value_t)]
+    role: TokenRoleArg,
+    /// A service that the workload may serve, with the ports it declares; PROTO is tcp, udp, http, grpc or opaque [default: tcp].
+    /// May be given many times
+    #[arg(long = "service", value_name = "NAME[:PORT[/PROTO]]")]
+    services: Vec<ServiceArg>,
+    /// The namespace of the workload's identity [default: that of the first service, else `default`]
+    #[arg(long, value_name = "NAMESPACE")]
+    namespace: Option<Label>,
+    /// The service account of the workload's identity [default: the name of the first service]
+    #[arg(long, value_name = "ACCOUNT")]
+    account: Option<Label>,
+    /// How often it may be used
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = integer_in::<u32>(1..=MAX_TOKEN_USES))]
+    uses: u32,
+    /// For how long it may be used
+    #[arg(long, value_name = "DURATION", default_value = "1h")]
+    ttl: ConfigDuration,
+    #[command(flatten)]
+    output: OutputArgs,
+    #[command(flatten)]
+    target: ClusterArgs,
+}
+
+impl TokenCreateArgs {
+    fn body(&self) -> Result<CreateTokenRequest> {
+        let identity = !self.services.is_empty() || self.namespace.is_some() || self.account.is_some();
+        if self.role != TokenRoleArg::Workload && identity {
+            return Err(usage_error("--service, --namespace and --account are for --role workload only"));
+        }
+        let services = merge(&self.services).map_err(usage_error)?;
+        Ok(CreateTokenRequest {
+            role: self.role.as_str().to_owned(),
+            services: services.iter().map(ToString::to_string).collect(),
+            namespace: self.namespace.as_ref().map(ToString::to_string),
+            account: self.account.as_ref().map(ToString::to_string),
+            uses: Some(self.uses),
+            ttl_seconds: Some(whole_seconds(self.ttl)?),
+        })
+    }
+
+    fn run(&self) -> Result<()> {
+        let body = self.body()?;
+        let created: CreatedToken = AdminClient::for_target(&self.target)?.post("/v1/tokens", &body)?;
+        let until = relative(created.expires_at, SystemTime::now());
+        let uses = pluralize(self.uses, "use");
+        output::note(&format!("# {} token {}, {uses}, until {until}", body.role, created.id));
+        output::note(match self.role {
+            TokenRoleArg::Workload => {
+                "# give it to `causeway sidecar --token-file FILE`, or pipe it to --token-file /dev/stdin"
+            }
+            TokenRoleArg::Gateway => "# give it to `causeway gateway --join-file FILE`",
+            TokenRoleArg::Forwarder => "# give it to `causeway gateway --role forwarder --join-file FILE`",
+        });
+        self.output.show(&created, |created| created.token.clone())
+    }
+}
+
+/// A duration as the admin API takes it.
+pub(super) fn whole_seconds(duration: ConfigDuration) -> Result<u64> {
+    match duration.as_secs() {
+        0 => Err(usage_error(format!("--ttl {duration} is too short: give at least 1s"))),
+        seconds => Ok(seconds),
+    }
+}
+
+const LIST_HELP: &str = "\
+Examples:
+  causeway token list
+  causeway token list -o json | jq '.[] | select(.state == \"valid\")'";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = LIST_HELP)]
+pub(crate) struct TokenListArgs {
+    #[command(flatten)]
+    listing: ListingArgs,
+}
+
+impl TokenListArgs {
+    fn run(&self) -> Result<()> {
+        self.listing.show("/v1/tokens", |tokens| table(tokens, SystemTime::now()))
+    }
+}
+
+fn table(tokens: &[TokenInfo], now: SystemTime) -> String {
+    let mut table = TextTable::new(["ID", "ROLE", "STATE", "USES-LEFT", "EXPIRES", "IDENTITY", "SERVICES"]);
+    for token in tokens {
+        table.row([
+            token.id.clone(),
+            token.role.clone(),
+            token.state.clone(),
+            token.uses_left.to_string(),
+            relative(token.expires_at, now),
+            token.identity.clone().unwrap_or_default(),
+            list(&token.services),
+        ]);
+    }
+    table.to_string()
+}
+
+const REVOKE_HELP: &str = "\
+Examples:
+  causeway token revoke 1f2e3d4c5b6a7988";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = REVOKE_HELP)]
+pub(crate) struct TokenRevokeArgs {
+    /// The token's id, as `causeway token list` shows it
+    #[arg(value_name = "ID")]
+    id: TokenIdArg,
+    #[command(flatten)]
+    target: ClusterArgs,
+}
+
+impl TokenRevokeArgs {
+    fn run(&self) -> Result<()> {
+        AdminClient::for_target(&self.target)?.delete(&format!("/v1/tokens/{}", self.id))?;
+        output::print(&format!("token {} is revoked", self.id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::CausewayCli;
+    use clap::Parser;
+    use std::time::{Duration, UNIX_EPOCH};
+
+    fn create(flags: &str) -> TokenCreateArgs {
+        #[derive(Parser)]
+        struct Only {
+            #[command(flatten)]
+            create: TokenCreateArgs,
+        }
+        Only::parse_from(std::iter::once("x").chain(flags.split_whitespace())).create
+    }
+
+    #[test]
+    fn flags_become_a_request() {
+        let body = create("--service a.b:80 --service a.b:53/udp --uses 3 --ttl 90m").body().unwrap();
+        assert_eq!((body.role.as_str(), body.uses, body.ttl_seconds), ("workload", Some(3), Some(5400)));
+        assert_eq!(body.services, ["a.b:80/tcp,53/udp"]);
+        assert_eq!(create("--role gateway").body().unwrap().ttl_seconds, Some(3600));
+    }
+
+    #[test]
+    fn flags_that_do_not_fit_together_are_a_usage_error() {
+        for flags in ["--role gateway --service a.b", "--service a.b:80 --service a.b:80/http", "--ttl 10ms"]
+        {
+            let error = create(flags).body().unwrap_err();
+            assert!(error.is::<clap::Error>(), "{flags}: {error}");
+        }
+        assert!(CausewayCli::try_parse_from(["causeway", "token", "create", "--uses", "0"]).is_err());
+    }
+
+    #[test]
+    fn tokens_are_listed() {
+        let token = TokenInfo {
+            id: "1f2e3d4c5b6a7988".into(),
+            role: "workload".into(),
+            identity: Some("spiffe://iad.mesh/ns/shop/sa/payments".into()),
+            services: vec!["payments.shop:80/tcp".into()],
+            uses_left: 1,
+            expires_at: 1_700_003_600,
+            state: "valid".into(),
+        };
+        let gateway = TokenInfo { role: "gateway".into(), identity: None, services: vec![], ..token.clone() };
+        let now = UNIX_EPOCH + Duration::from_secs(1_700_000_000);
+        let expected = "\
+ID                ROLE      STATE  USES-LEFT  EXPIRES                       IDENTITY                               SERVICES
+1f2e3d4c5b6a7988  workload  valid  1          2023-11-14T23:13:20Z (in 1h)  spiffe://iad.mesh/ns/shop/sa/payments  payments.shop:80/tcp
+1f2e3d4c5b6a7988  gateway   valid  1          2023-11-14T23:13:20Z (in 1h)  -                                      -";
+        assert_eq!(table(&[token, gateway], now), expected);
+    }
+}

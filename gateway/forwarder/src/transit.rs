@@ -1,0 +1,206 @@
+//! What is done with an envelope: a pure function of what it says, where it came from, and the tables.
+//!
+//! The cluster that it passes through looks at origin, destination and hops, and at nothing else; the one that it is for treats the
+//! packet in it as it would if the origin's gateway had sent it directly. So links, exports and the checks of source IDs are between
+//! the two clusters at the ends, whoever is in between.
+
+use super::counters::DropReason;
+use super::path_selection::{GatewayPath, select_path};
+use super::route::{PacketAction, route};
+use super::source::{AdmittedSource, SourceClass, UnknownSourceLimiter};
+use super::tables::ForwardingTables;
+use causeway_model::{ClusterId, NodeId};
+use causeway_transport::gateway::transit_addr;
+use causeway_wire::packet::{PacketHeader, PacketType};
+use causeway_wire::{Cid, CidKind, Envelope};
+use std::sync::Arc;
+
+/// What is done with an envelope.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum EnvelopeAction<'a> {
+    /// It is for this cluster: what is in it goes there.
+    Open(PacketAction<'a>),
+    /// It goes to a gateway of another cluster, and may pass through so many more clusters.
+    Relay(GatewayPath<'a>, u8),
+    /// It goes to another gateway of this cluster as it is.
+    ToSibling(GatewayPath<'a>),
+}
+
+impl EnvelopeAction<'_> {
+    const fn drop(reason: DropReason) -> Self {
+        Self::Open(PacketAction::Drop(reason))
+    }
+}
+
+/// Where an envelope from `source` goes whose packet has this header, if its sender has not sent too much by `now_ns`.
+pub(super) fn decide_envelope<'a>(
+    tables: &'a ForwardingTables,
+    source: Option<&Arc<AdmittedSource>>,
+    (unknown_sources, now_ns): (&UnknownSourceLimiter, u64),
+    envelope: &Envelope,
+    header: &PacketHeader,
+) -> EnvelopeAction<'a> {
+    let action = route_envelope(tables, source.map(|source| source.class), envelope, header);
+    match (source, &action) {
+        (None, _) | (_, EnvelopeAction::Open(PacketAction::Drop(_))) => action,
+        (Some(source), _) => {
+            match check_envelope_rates(tables, source, (unknown_sources, now_ns), envelope, header) {
+                Ok(()) => action,
+                Err(reason) => EnvelopeAction::drop(reason),
+            }
+        }
+    }
+}
+
+/// What comes through a neighbour is part of what the neighbour may send, wherever it goes. Of clusters that are not linked, no more is
+/// taken than of other strangers: of all that one neighbour brings together, as the origins are what it says they are.
+fn check_envelope_rates(
+    tables: &ForwardingTables,
+    source: &AdmittedSource,
+    (unknown_sources, now_ns): (&UnknownSourceLimiter, u64),
+    envelope: &Envelope,
+    header: &PacketHeader,
+) -> Result<(), DropReason> {
+    let initial = header.packet_type == PacketType::Initial;
+    if initial && !source.handshakes.try_acquire(now_ns, 1) {
+        return Err(DropReason::HandshakeLimit);
+    }
+    let own = header.dcid.cluster() == Some(tables.cluster);
+    if !own || tables.links.contains_key(&envelope.origin) {
+        return Ok(());
+    }
+    let through = match source.class {
+        SourceClass::Link(neighbor, _) => transit_addr(neighbor),
+        SourceClass::Sibling(_) | SourceClass::Workload(_) | SourceClass::Control => source.addr,
+    };
+    let (packets, handshakes) = unknown_sources.limiters(through);
+    if !packets.try_acquire(now_ns, 1) {
+        return Err(DropReason::RateLimit);
+    }
+    if initial && !handshakes.try_acquire(now_ns, 1) {
+        return Err(DropReason::HandshakeLimit);
+    }
+    Ok(())
+}
+
+/// Where an envelope from `class` goes whose packet has this header; `None` stands for a source that is not admitted.
+pub(super) fn route_envelope<'a>(
+    tables: &'a ForwardingTables,
+    class: Option<SourceClass>,
+    envelope: &Envelope,
+    header: &PacketHeader,
+) -> EnvelopeAction<'a> {
+    let Some(cluster) = header.dcid.cluster().filter(|_| header.dcid.kind().is_some()) else {
+        return EnvelopeAction::drop(DropReason::Malformed);
+    };
+    let own = cluster == tables.cluster;
+    let from = match class {
+        None => return EnvelopeAction::drop(DropReason::UnknownSource),
+        Some(SourceClass::Link(neighbor, _)) => neighbor,
+        // another gateway of this cluster took it, and hands on what is for this one
+        Some(SourceClass::Sibling(_)) if own => {
+            return EnvelopeAction::Open(route_from_sibling(tables, &header.dcid));
+        }
+        Some(SourceClass::Sibling(_) | SourceClass::Workload(_) | SourceClass::Control) => {
+            return EnvelopeAction::drop(DropReason::NoTransit);
+        }
+    };
+    let Some(origins) = tables.routes.origins.get(&from) else {
+        return EnvelopeAction::drop(DropReason::NoTransit);
+    };
+    if envelope.origin == tables.cluster || envelope.origin == cluster {
+        return EnvelopeAction::drop(DropReason::Loop);
+    }
+    if !origins.contains(&envelope.origin) {
+        return EnvelopeAction::drop(DropReason::ForeignOrigin);
+    }
+    if own {
+        unwrap_envelope(tables, envelope, header)
+    } else {
+        hop(tables, from, cluster, envelope, &header.dcid)
+    }
+}
+
+/// The next gateway on the way to `cluster`, for what starts here or came in.
+pub(super) fn next_hop<'a>(
+    tables: &'a ForwardingTables,
+    cluster: ClusterId,
+    dcid: &Cid,
+) -> Option<GatewayPath<'a>> {
+    let hop = tables.transit.get(&cluster)?;
+    // the last step goes to the gateway that is named, if it can: nobody has to hand it on there
+    let named = dcid.node().filter(|_| hop.next == cluster);
+    let addresses = |node| {
+        let mut gateways = hop.targets.chunk_by(|a, b| a.node() == b.node());
+        gateways.find(|targets| targets.first().is_some_and(|target| target.node() == node))
+    };
+    named
+        .and_then(addresses)
+        .and_then(|targets| select_path(targets, dcid.flow_hash(), tables.ports))
+        .or_else(|| select_path(&hop.targets, dcid.flow_hash(), tables.ports))
+}
+
+fn hop<'a>(
+    tables: &'a ForwardingTables,
+    from: ClusterId,
+    cluster: ClusterId,
+    envelope: &Envelope,
+    dcid: &Cid,
+) -> EnvelopeAction<'a> {
+    if !tables.ready {
+        return EnvelopeAction::drop(DropReason::NotReady);
+    }
+    let Some(hops) = envelope.hops.checked_sub(1) else { return EnvelopeAction::drop(DropReason::Loop) };
+    match tables.transit.get(&cluster) {
+        Some(hop) if hop.next == from => EnvelopeAction::drop(DropReason::Loop),
+        _ => match next_hop(tables, cluster, dcid) {
+            Some(path) => EnvelopeAction::Relay(path, hops),
+            None => EnvelopeAction::drop(DropReason::NoPath),
+        },
+    }
+}
+
+fn unwrap_envelope<'a>(
+    tables: &'a ForwardingTables,
+    envelope: &Envelope,
+    header: &PacketHeader,
+) -> EnvelopeAction<'a> {
+    let origin = envelope.origin;
+    let foreign = header.packet_type != PacketType::Short
+        && header.scid.and_then(|scid| scid.cluster()) != Some(origin);
+    if foreign {
+        return EnvelopeAction::drop(DropReason::ForeignSourceId);
+    }
+    if header.dcid.kind() == Some(CidKind::Gateway) {
+        return to_gateway(tables, &header.dcid);
+    }
+    // a cluster that is not linked may reach gateways, to show a link token
+    let class = tables.links.contains_key(&origin).then_some(SourceClass::Link(origin, NodeId::ANY));
+    EnvelopeAction::Open(route(tables, class, header))
+}
+
+/// A gateway answers whom it knows by the envelope: it is handed on whole.
+fn to_gateway<'a>(tables: &'a ForwardingTables, dcid: &Cid) -> EnvelopeAction<'a> {
+    let node = dcid.node().unwrap_or(NodeId::ANY);
+    if node == NodeId::ANY || node == tables.node {
+        return EnvelopeAction::Open(PacketAction::Own);
+    }
+    let Some(sibling) = tables.siblings.get(&node) else {
+        return EnvelopeAction::drop(DropReason::UnknownGateway);
+    };
+    match select_path(sibling, dcid.flow_hash(), tables.ports) {
+        Some(path) => EnvelopeAction::ToSibling(path),
+        None => EnvelopeAction::drop(DropReason::NoPath),
+    }
+}
+
+fn route_from_sibling<'a>(tables: &ForwardingTables, dcid: &Cid) -> PacketAction<'a> {
+    match dcid.node() {
+        Some(node) if node == tables.node || node == NodeId::ANY => PacketAction::Own,
+        Some(_) => PacketAction::Drop(DropReason::UnknownGateway),
+        None => PacketAction::Drop(DropReason::NoTransit),
+    }
+}
+
+#[cfg(test)]
+mod tests;

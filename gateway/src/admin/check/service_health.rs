@@ -1,0 +1,142 @@
+//! Services that have endpoints, none of which takes requests: here and in linked clusters.
+
+use super::{ok, warning};
+use crate::admin::api::CheckResult;
+use causeway_model::{Health, ServiceName, SpiffeId, WorkloadId};
+
+/// The most services that are named.
+const MAX_LISTED: usize = 8;
+/// The most endpoints of each that are named.
+pub(super) const MAX_ENDPOINTS: usize = 3;
+
+/// Services that are down: the first of them, and how many there are.
+pub(super) struct DownServices<T> {
+    first: Vec<T>,
+    count: usize,
+}
+
+impl<T> Default for DownServices<T> {
+    fn default() -> Self {
+        Self { first: Vec::new(), count: 0 }
+    }
+}
+
+impl<T> DownServices<T> {
+    /// Counts one; `describe` says which it is.
+    pub(super) fn add(&mut self, describe: impl FnOnce() -> T) {
+        self.count += 1;
+        if self.first.len() < MAX_LISTED {
+            self.first.push(describe());
+        }
+    }
+
+    /// What `tell` says of each, and how many more there are.
+    fn describe(&self, describe_one: impl Fn(&T) -> String) -> String {
+        let named: Vec<String> = self.first.iter().map(describe_one).collect();
+        let more = self.count - self.first.len();
+        format!("{}{}", named.join("; "), if more > 0 { format!("; and {more} more") } else { String::new() })
+    }
+}
+
+/// A service of this cluster that is down.
+pub(super) struct DownService {
+    pub(super) name: ServiceName,
+    /// How many endpoints it has.
+    pub(super) total: usize,
+    /// The first of them.
+    pub(super) endpoints: Vec<DownEndpoint>,
+}
+
+/// An endpoint that takes no requests.
+pub(super) struct DownEndpoint {
+    pub(super) workload: WorkloadId,
+    pub(super) identity: SpiffeId,
+    pub(super) health: Health,
+}
+
+impl DownEndpoint {
+    fn cause(&self) -> String {
+        let Self { workload, identity, health } = self;
+        let cause = match health {
+            Health::Draining => "it is being stopped",
+            Health::Unhealthy | Health::Healthy => {
+                "its application does not accept connections, or fails its health check"
+            }
+        };
+        format!("workload {workload} of {identity}: {cause}")
+    }
+}
+
+/// The services of this cluster.
+pub(super) fn local(down: &DownServices<DownService>) -> CheckResult {
+    const NAME: &str = "services";
+    if down.count == 0 {
+        return ok(NAME, "every service that has endpoints has a healthy one");
+    }
+    let seen = down.describe(|service| format!("{}: 0 of {} endpoints healthy", service.name, service.total));
+    let cause = down.describe(|service| {
+        let why: Vec<String> = service.endpoints.iter().map(DownEndpoint::cause).collect();
+        format!("{}: {}", service.name, why.join(", "))
+    });
+    let fix = "see whether the application runs and listens where its sidecar's --serve says, and what its log says; the sidecar's log names \
+               the address and the error";
+    warning(NAME, seen, cause, fix)
+}
+
+/// The services that linked clusters offer: each with its cluster and the number of its endpoints.
+pub(super) fn imported(down: &DownServices<(ServiceName, String, u32)>) -> CheckResult {
+    const NAME: &str = "imported services";
+    if down.count == 0 {
+        return ok(NAME, "every imported service that has endpoints has a healthy one");
+    }
+    let seen = down
+        .describe(|(name, cluster, total)| format!("{name} of {cluster}: 0 of {total} endpoints healthy"));
+    let mut clusters: Vec<&str> = down.first.iter().map(|(_, cluster, _)| cluster.as_str()).collect();
+    clusters.dedup();
+    let clusters = clusters.join(", ");
+    let cause = format!(
+        "their applications in {clusters} do not accept connections, fail their health checks, or are being stopped"
+    );
+    let fix = format!("`causeway check` in {clusters} names the workloads");
+    warning(NAME, seen, cause, fix)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn service(n: u64, health: Health) -> DownService {
+        let identity = "spiffe://iad.mesh/ns/shop/sa/orders".parse().unwrap();
+        let endpoints = vec![DownEndpoint { workload: WorkloadId(n), identity, health }];
+        DownService { name: format!("s{n}.shop").parse().unwrap(), total: 1, endpoints }
+    }
+
+    #[test]
+    fn a_service_without_a_healthy_endpoint_is_told_with_the_cause() {
+        assert_eq!(local(&DownServices::default()).state, "ok");
+        let mut down = DownServices::default();
+        down.add(|| service(1, Health::Unhealthy));
+        down.add(|| service(2, Health::Draining));
+        let check = local(&down);
+        assert_eq!(check.state, "warning");
+        assert_eq!(check.seen, "s1.shop: 0 of 1 endpoints healthy; s2.shop: 0 of 1 endpoints healthy");
+        let cause = check.cause.unwrap();
+        assert!(cause.starts_with("s1.shop: workload 0000000000000001 of spiffe://iad.mesh/ns/shop/sa/orders: its application does not accept"), "{cause}");
+        assert!(cause.ends_with("it is being stopped"), "{cause}");
+        (3..=20).for_each(|n| down.add(|| service(n, Health::Unhealthy)));
+        assert!(local(&down).seen.ends_with("s8.shop: 0 of 1 endpoints healthy; and 12 more"));
+    }
+
+    #[test]
+    fn an_imported_service_is_told_with_its_cluster() {
+        let mut down = DownServices::default();
+        assert_eq!(imported(&down).state, "ok");
+        down.add(|| ("inv.shop".parse().unwrap(), "phx".to_owned(), 1));
+        let check = imported(&down);
+        assert_eq!(
+            (check.state.as_str(), check.seen.as_str()),
+            ("warning", "inv.shop of phx: 0 of 1 endpoints healthy")
+        );
+        assert!(check.cause.unwrap().contains("in phx do not accept connections"));
+    }
+}

@@ -1,0 +1,220 @@
+//! The names that exist, as one gateway knows them.
+
+use super::NameKind;
+use crate::state::GatewayState;
+use causeway_catalog::{Catalog, LinkRecord, TokenKind};
+use causeway_model::{Locality, ServiceName, SpiffeId, SpiffeRole};
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// How many names are given for a comparison at most.
+const MAX_CANDIDATES: usize = 20_000;
+
+/// What exists, and what comes into being with the documents that are looked at.
+pub(super) struct KnownNames<'a> {
+    hub: &'a GatewayState,
+    catalog: Arc<Catalog>,
+    /// Kind and name of such documents.
+    pending: BTreeSet<(String, String)>,
+    namespaces: OnceCell<BTreeSet<String>>,
+    identities: OnceCell<BTreeSet<SpiffeId>>,
+}
+
+impl<'a> KnownNames<'a> {
+    pub(super) fn new(state: &'a GatewayState, pending: BTreeSet<(String, String)>) -> Self {
+        let (namespaces, identities) = (OnceCell::new(), OnceCell::new());
+        Self { hub: state, catalog: state.catalog(), pending, namespaces, identities }
+    }
+
+    /// Whether something has the name, in which a `*` may stand for any letters where [`NameKind`]
+    /// says so.
+    pub(super) fn contains(&self, name_kind: NameKind, name: &str) -> bool {
+        match name_kind {
+            NameKind::New => true,
+            NameKind::Service => self.is_local(name) || !self.exporting_clusters(name).is_empty(),
+            NameKind::LocalService => match name.strip_prefix("*.") {
+                Some(namespace) => self.namespaces().contains(namespace),
+                None => self.is_local(name),
+            },
+            NameKind::Namespace => self.namespaces().contains(name),
+            NameKind::Identity => {
+                let below = name.strip_suffix("/*").map(|above| format!("{above}/"));
+                let means = |id: &SpiffeId| match &below {
+                    Some(above) => id.to_string().starts_with(above),
+                    None => id.to_string() == name || short_identity(id) == name,
+                };
+                self.identities().iter().any(means)
+            }
+            _ => self.candidates(name_kind, name).iter().any(|known| wildcard_matches(name, known)),
+        }
+    }
+
+    /// Whether every name is known of what `takes` says. Linked clusters tell which services they offer once their link is up, and nobody
+    /// tells who the workloads are that only call others.
+    pub(super) fn is_complete(&self, name_kind: NameKind) -> bool {
+        match name_kind {
+            NameKind::Service | NameKind::Namespace => {
+                self.catalog.links().all(|link| self.has_current_imports(link))
+            }
+            NameKind::CallerNamespace | NameKind::Account => {
+                self.catalog.links().len() == 0 && self.catalog.attestors_after(None).next().is_none()
+            }
+            _ => true,
+        }
+    }
+
+    fn has_current_imports(&self, link: &LinkRecord) -> bool {
+        let is_current = self.hub.with_peer(link.peer.id, |peer| {
+            peer.sessions.values().any(|count| *count > 0) && !peer.imports.is_withheld()
+        });
+        is_current == Some(true) && !link.paused && !link.peer_paused
+    }
+
+    /// The names that `name` may stand for.
+    pub(super) fn candidates(&self, name_kind: NameKind, name: &str) -> Vec<String> {
+        match name_kind {
+            NameKind::New => Vec::new(),
+            NameKind::Service => self.local_services().chain(self.imported_services()).collect(),
+            NameKind::LocalService if name.starts_with("*.") => {
+                self.namespaces().iter().map(|namespace| format!("*.{namespace}")).collect()
+            }
+            NameKind::LocalService => self.local_services().collect(),
+            NameKind::Namespace => self.namespaces().iter().cloned().collect(),
+            NameKind::Cluster => {
+                let linked = self.catalog.links().map(|link| link.peer.name.to_string());
+                linked.chain([self.hub.node.cluster().name.to_string()]).chain(self.pending("Link")).collect()
+            }
+            NameKind::TrustDomain => {
+                let linked = self.catalog.links().map(|link| link.peer.trust_domain.to_string());
+                linked.chain([self.hub.node.cluster().trust_domain.to_string()]).collect()
+            }
+            NameKind::Identity if name.contains("://") => {
+                self.identities().iter().map(ToString::to_string).collect()
+            }
+            NameKind::Identity => self.identities().iter().map(short_identity).collect(),
+            NameKind::CallerNamespace => self.callers().map(|(namespace, _)| namespace).collect(),
+            NameKind::Account => self.callers().map(|(_, account)| account).collect(),
+            NameKind::Region => self.localities().map(|place| place.region).collect(),
+            NameKind::Zone => self.localities().map(|place| place.zone).collect(),
+            NameKind::Export => to_candidates(self.catalog.exports().map(|export| &export.service)),
+            NameKind::AccessPolicy => {
+                to_candidates(self.catalog.access_policies_after(None).map(|(name, _)| name))
+            }
+            NameKind::Route => to_candidates(self.catalog.routes_after(None).map(|(name, _)| name)),
+            NameKind::Attestor => to_candidates(self.catalog.attestors_after(None).map(|(name, _)| name)),
+            NameKind::Credential => {
+                to_candidates(self.catalog.tokens().filter_map(|token| match &token.kind {
+                    TokenKind::Operator { name, .. } if !token.revoked => Some(name),
+                    _ => None,
+                }))
+            }
+            NameKind::Revoked => {
+                to_candidates(self.catalog.revoked().map(|revoked| &revoked.revocation.subject))
+            }
+        }
+    }
+
+    /// Where something runs.
+    fn localities(&self) -> impl Iterator<Item = Locality> {
+        let own = self.catalog.gateways().map(|gateway| gateway.locality.clone());
+        let linked = self.catalog.links().flat_map(|link| {
+            let gateways = link.gateways.values().map(|gateway| gateway.locality.clone());
+            gateways.chain([link.peer.locality.clone()])
+        });
+        let soft = self.hub.soft();
+        let workloads: BTreeSet<Locality> =
+            soft.presence.workloads().map(|workload| workload.row.locality.clone()).collect();
+        drop(soft);
+        own.chain(linked).chain(workloads)
+    }
+
+    /// The linked clusters that offer a service of this name.
+    pub(super) fn exporting_clusters(&self, name: &str) -> Vec<String> {
+        let Ok(name) = name.parse::<ServiceName>() else { return Vec::new() };
+        let offers = |link: &&LinkRecord| {
+            let offered = self.hub.with_peer(link.peer.id, |peer| peer.imports.by_name(&name).is_some());
+            offered == Some(true)
+        };
+        self.catalog.links().filter(offers).map(|link| link.peer.name.to_string()).collect()
+    }
+
+    /// Whether this cluster has a service of this name. One without ports that nobody may serve was only mentioned so far.
+    pub(super) fn is_local(&self, name: &str) -> bool {
+        let service = name.parse().ok().and_then(|name: ServiceName| self.catalog.service(&name));
+        service.is_some_and(|service| !service.is_placeholder())
+            || self.pending.contains(&("Service".to_owned(), name.to_owned()))
+    }
+
+    fn pending<'b>(&'b self, kind: &'b str) -> impl Iterator<Item = String> + 'b {
+        // not a look at all documents for each of them
+        let from = (kind.to_owned(), String::new());
+        self.pending.range(from..).take_while(move |(known, _)| known == kind).map(|(_, name)| name.clone())
+    }
+
+    fn local_services(&self) -> impl Iterator<Item = String> {
+        let services =
+            self.catalog.services().filter(|service| !service.is_placeholder()).take(MAX_CANDIDATES);
+        services.map(|service| service.name.to_string()).chain(self.pending("Service"))
+    }
+
+    fn imported_services(&self) -> Vec<String> {
+        let soft = self.hub.soft();
+        let offers = soft.peers.values().flat_map(|peer| peer.imports.imports());
+        offers.take(MAX_CANDIDATES).map(|offer| offer.name().to_string()).collect()
+    }
+
+    /// The namespaces of services.
+    fn namespaces(&self) -> &BTreeSet<String> {
+        self.namespaces.get_or_init(|| {
+            let namespace = |name: String| name.rsplit_once('.').map(|(_, namespace)| namespace.to_owned());
+            self.local_services().chain(self.imported_services()).filter_map(namespace).collect()
+        })
+    }
+
+    /// Who may serve, has a token, or is running in this cluster.
+    fn identities(&self) -> &BTreeSet<SpiffeId> {
+        self.identities.get_or_init(|| {
+            let servers = self.catalog.services().flat_map(|service| service.identities.iter().cloned());
+            let tokens = self.catalog.tokens().filter_map(|token| match &token.kind {
+                TokenKind::Workload { identity, .. } => Some(identity.clone()),
+                TokenKind::Gateway { .. } | TokenKind::Operator { .. } => None,
+            });
+            let mut candidates: BTreeSet<SpiffeId> = servers.chain(tokens).collect();
+            candidates
+                .extend(self.hub.soft().presence.workloads().map(|workload| workload.row.identity.clone()));
+            candidates
+        })
+    }
+
+    /// Their namespaces and service accounts.
+    fn callers(&self) -> impl Iterator<Item = (String, String)> {
+        self.identities().iter().filter_map(|id| match id.role() {
+            SpiffeRole::Workload { namespace, account } => Some((namespace.to_string(), account.to_string())),
+            _ => None,
+        })
+    }
+}
+
+/// The names as text, as many as one is compared with.
+fn to_candidates<T: ToString>(names: impl Iterator<Item = T>) -> Vec<String> {
+    names.take(MAX_CANDIDATES).map(|name| name.to_string()).collect()
+}
+
+/// `NAMESPACE/ACCOUNT` of a workload's identity.
+fn short_identity(id: &SpiffeId) -> String {
+    match id.role() {
+        SpiffeRole::Workload { namespace, account } => format!("{namespace}/{account}"),
+        _ => id.to_string(),
+    }
+}
+
+/// Whether `pattern`, in which one `*` may stand for any letters, means `name`.
+pub(super) fn wildcard_matches(pattern: &str, name: &str) -> bool {
+    match pattern.split_once('*') {
+        None => pattern == name,
+        Some((head, tail)) => {
+            name.len() >= head.len() + tail.len() && name.starts_with(head) && name.ends_with(tail)
+        }
+    }
+}

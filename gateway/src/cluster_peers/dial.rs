@@ -1,0 +1,142 @@
+//! Dialling: one connection to every other gateway, made again when it breaks.
+
+use super::ack_timeout::wait_unresponsive;
+use super::{ClusterPeers, PRESENCE_QUEUE, others, write_presence};
+use crate::state::{GatewayState, cluster_addrs};
+use causeway_identity::{ServerRule, client_config};
+use causeway_model::{GatewayFacts, NodeId, SpiffeId};
+use causeway_runtime::Backoff;
+use causeway_transport::gateway::GatewayEndpoint;
+use causeway_transport::{Connection, close, close_reason_text, is_revoked_close, race_connect};
+use causeway_wire::{CloseCode, alpn};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+const LOG_TARGET: &str = "causeway_gateway::peers::dial";
+
+/// How long one attempt may take.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Keeps a task for each other gateway, as the registry knows them.
+pub(crate) async fn run_dialer(state: GatewayState, peers: ClusterPeers) {
+    let stop = state.tasks.token();
+    let mut dialled: BTreeSet<NodeId> = BTreeSet::new();
+    let mut watch = state.registry.watch();
+    loop {
+        for gateway in others(&state.gateways(), state.node.id()) {
+            if dialled.insert(gateway.node) {
+                let name = format!("dial gateway {}", gateway.node);
+                state.tasks.spawn(name, dial(state.clone(), peers.clone(), gateway.node));
+            }
+        }
+        tokio::select! {
+            changed = watch.changed() => if changed.is_err() { return },
+            () = peers.0.redial.notified() => {}
+            () = stop.cancelled() => return,
+        }
+        let known: BTreeSet<NodeId> = state.gateways().iter().map(|gateway| gateway.node).collect();
+        dialled.retain(|node| known.contains(node));
+    }
+}
+
+async fn dial(state: GatewayState, peers: ClusterPeers, node: NodeId) {
+    let stop = state.tasks.token();
+    let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+    let mut warned: Option<Instant> = None;
+    while let Some(gateway) = state.gateways().into_iter().find(|gateway| gateway.node == node) {
+        let observed = state.last_remote_addr((None, node));
+        let connected = tokio::select! {
+            connected = connect_any(&state, &gateway, observed) => connected,
+            () = state.wait_addr_change((None, node), observed) => continue,
+            () = stop.cancelled() => return,
+        };
+        match connected {
+            Ok(connection) => {
+                backoff.reset();
+                warned = None;
+                run_connection(&state, &peers, node, connection, &stop).await;
+            }
+            Err(cause) => {
+                if warned.is_none_or(|at| at.elapsed() > Duration::from_secs(30)) {
+                    warned = Some(Instant::now());
+                    tracing::warn!(target: LOG_TARGET, gateway = %node, "no connection to a gateway of this cluster: {cause}");
+                }
+            }
+        }
+        let wait = backoff.next_delay(rand::random());
+        tokio::select! {
+            () = tokio::time::sleep(wait) => {}
+            () = state.wait_addr_change((None, node), observed) => {}
+            () = stop.cancelled() => return,
+        }
+    }
+}
+
+/// Calls `gateway` where it `talked` from last, and at the addresses that it advertises.
+async fn connect_any(
+    state: &GatewayState,
+    gateway: &GatewayFacts,
+    observed: Option<SocketAddr>,
+) -> Result<Connection, String> {
+    let mut addrs: Vec<SocketAddr> = observed.into_iter().collect();
+    for addr in cluster_addrs(gateway).await {
+        if !addrs.contains(&addr) {
+            addrs.push(addr);
+        }
+    }
+    let call = |addr| connect(state, &state.endpoint, gateway, addr);
+    race_connect(addrs, CONNECT_TIMEOUT, call).await
+}
+
+fn connect(
+    state: &GatewayState,
+    endpoint: &GatewayEndpoint,
+    gateway: &GatewayFacts,
+    addr: SocketAddr,
+) -> Result<causeway_transport::Connecting, String> {
+    let cluster = state.node.cluster();
+    let rule = ServerRule::GatewayNode(SpiffeId::node(&cluster.trust_domain, gateway.role, gateway.node));
+    let tls = client_config(rule, state.node.bundles(), Some(state.node.svid()), alpn::RAFT)
+        .map_err(|e| e.to_string())?;
+    let target = (cluster.id, gateway.node);
+    endpoint.connect(addr, target, tls, "gateway.mesh").map_err(|error| error.to_string())
+}
+
+/// Uses a connection until it ends.
+async fn run_connection(
+    state: &GatewayState,
+    peers: &ClusterPeers,
+    node: NodeId,
+    connection: Connection,
+    stop: &CancellationToken,
+) {
+    let (sender, queue) = mpsc::channel(PRESENCE_QUEUE);
+    let _admitted = state.forwarder.admit_control(connection.remote_address());
+    state.soft().presence.handle_peer_up(Instant::now(), node);
+    let suspect = peers.insert(node, connection.clone(), sender);
+    state.presence_work.notify_one();
+    tracing::info!(target: LOG_TARGET, gateway = %node, "connected to a gateway of this cluster");
+    let writer = tokio::spawn(write_presence(state.clone(), connection.clone(), queue));
+    tokio::select! {
+        error = connection.closed() => {
+            tracing::info!(target: LOG_TARGET, gateway = %node, cause = close_reason_text(&error), "lost a gateway of this cluster");
+            if is_revoked_close(&error) {
+                // a sibling knows that this gateway was removed, and this replica has not been told
+                let removed = causeway_catalog::Refusal::GatewayRemoved { node: state.node.id() };
+                state.tasks.fail("registry members", removed.to_string());
+            }
+        }
+        () = wait_unresponsive(&connection, &suspect) => {
+            tracing::info!(target: LOG_TARGET, gateway = %node, "lost a gateway of this cluster: it acknowledges nothing");
+            close(&connection, CloseCode::Superseded, "nothing is acknowledged");
+        }
+        () = stop.cancelled() => {}
+    }
+    writer.abort();
+    peers.remove(node, &connection);
+    state.soft().presence.handle_peer_down(Instant::now(), node);
+    state.presence_work.notify_one();
+}

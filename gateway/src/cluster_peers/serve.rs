@@ -1,0 +1,396 @@
+//! Serving: what other gateways of this cluster ask and tell.
+
+use super::ClusterPeers;
+use crate::links;
+use crate::sessions::{PresentedToken, redeem_token, refusal, verify_token_proof};
+use crate::state::GatewayState;
+use causeway_catalog::{AddGateway, NameGateway, TokenKind, TokenUser, UpdateGateway};
+use causeway_identity::{ClusterCa, GATEWAY_SVID_TTL, csr_key_id};
+use causeway_model::{GatewayFacts, GatewayName, GatewayRole, NodeId, SpiffeId};
+use causeway_presence::PresenceMessage;
+use causeway_store::RaftCallError;
+use causeway_transport::{Connection, FrameReader, FrameWriter, RecvStream, SendStream, close};
+use causeway_wire::CloseCode;
+use causeway_wire::peer::{
+    FactsUpdated, GatewayJoined, GatewayRenewed, JoinGateway, PeerMessage, RegistryMethod, RenewGateway,
+    Reply,
+};
+use causeway_wire::view::Refusal;
+use std::time::{Duration, Instant, SystemTime};
+
+const LOG_TARGET: &str = "causeway_gateway::peers::serve";
+
+/// How long a stranger has for its request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most addresses of one gateway.
+const MAX_ADDRS: usize = 16;
+
+/// The reason of a refusal to a gateway that was removed.
+pub(crate) const GATEWAY_REMOVED: &str = "gateway-removed";
+
+/// A caller: its node, and the role that its certificate gives it.
+type SiblingIdentity = (NodeId, GatewayRole);
+
+impl ClusterPeers {
+    /// Serves a gateway of this cluster; `role` is what its certificate says.
+    pub(crate) async fn serve(
+        &self,
+        state: &GatewayState,
+        connection: &Connection,
+        node: NodeId,
+        role: GatewayRole,
+    ) {
+        let _admitted = state.forwarder.admit_control(connection.remote_address());
+        state.record_remote_addr((None, node), connection.remote_address());
+        // a sibling that this replica does not know yet is about to be known: its name is dialled when it is
+        self.0.redial.notify_one();
+        self.mark_suspect(node);
+        let stop = state.tasks.token();
+        loop {
+            tokio::select! {
+                stream = connection.accept_bi() => match stream {
+                    Ok((send, receive)) => {
+                        let (state, tasks) = (state.clone(), self.0.tasks.clone());
+                        tasks.spawn("gateway call", reply(state, (node, role), send, receive));
+                    }
+                    Err(_) => return,
+                },
+                stream = connection.accept_uni() => match stream {
+                    Ok(receive) => {
+                        let (state, tasks) = (state.clone(), self.0.tasks.clone());
+                        tasks.spawn("gateway presence", read_presence(self.clone(), state, (node, role), receive));
+                    }
+                    Err(_) => return,
+                },
+                () = stop.cancelled() => return close(connection, CloseCode::GoingAway, "the gateway stops"),
+            }
+        }
+    }
+
+    /// Serves a gateway that has no certificate yet: it may join with a token.
+    pub(crate) async fn serve_join(&self, state: &GatewayState, connection: &Connection) {
+        let read_request = async {
+            let (send, receive) = connection.accept_bi().await.ok()?;
+            let message = FrameReader::new(receive).next::<PeerMessage>().await.ok()??;
+            Some((FrameWriter::new(send), message))
+        };
+        let Ok(Some((mut writer, message))) = tokio::time::timeout(REQUEST_TIMEOUT, read_request).await
+        else {
+            return close(connection, CloseCode::ProtocolViolation, "no request came in time");
+        };
+        let reply = match message {
+            PeerMessage::Join(join) => match admit(state, connection, &join).await {
+                Ok(joined) => joined.into(),
+                Err(refused) => {
+                    tracing::warn!(target: LOG_TARGET, remote = %connection.remote_address(), reason = refused.reason, "a gateway may not join: {}", refused.message);
+                    refused.into()
+                }
+            },
+            _ => {
+                refusal(0, "no-certificate", "a connection without an SVID may only join with a token").into()
+            }
+        };
+        if writer.send::<PeerMessage>(&reply).await.is_ok() {
+            let _ = writer.finish();
+            let _ = tokio::time::timeout(Duration::from_secs(2), connection.closed()).await;
+        }
+        close(connection, CloseCode::Done, "");
+    }
+}
+
+/// A token for something else is told before it is used up.
+fn check_kind(kind: &TokenKind, requested: GatewayRole) -> Result<(), Refusal> {
+    match kind {
+        TokenKind::Gateway { role } if *role == requested => Ok(()),
+        TokenKind::Gateway { role } => {
+            let message = format!("the token is for role {role}, and the gateway asks for {requested}");
+            Err(refusal(0, "token-wrong-kind", message))
+        }
+        TokenKind::Workload { .. } => Err(refusal(0, "token-wrong-kind", "the token is for a workload")),
+        TokenKind::Operator { .. } => Err(refusal(0, "token-wrong-kind", "the token is for an operator")),
+    }
+}
+
+async fn admit(
+    state: &GatewayState,
+    connection: &Connection,
+    join: &JoinGateway,
+) -> Result<GatewayJoined, Refusal> {
+    let refuse = |(reason, message): (String, String)| refusal(0, &reason, message);
+    if join.cluster_addrs.is_empty()
+        || join.cluster_addrs.len() > MAX_ADDRS
+        || join.link_addrs.len() > MAX_ADDRS
+    {
+        let message = format!("a gateway has 1 to {MAX_ADDRS} addresses: give --listen or --advertise");
+        return Err(refusal(0, "bad-addresses", message));
+    }
+    let presented = PresentedToken { id: join.token, proof: &join.proof, csr: &join.csr };
+    let token = verify_token_proof(state, connection, presented).await.map_err(refuse)?;
+    check_kind(&token.kind, join.role)?;
+    // a gateway that cannot sign must not use the token up
+    let ca = state.ca().map_err(|error| refusal(0, "cannot-sign", error.to_string()))?;
+    // who lost the answer asks again with the same key, and is the same node
+    let key = csr_key_id(&join.csr).map_err(|error| refusal(0, error.reason(), error.to_string()))?;
+    let node = NodeId(key.max(1));
+    let kind = redeem_token(state, &token, TokenUser::Gateway(node)).await.map_err(refuse)?;
+    check_kind(&kind, join.role)?;
+    let chain = sign(state, &ca, &join.csr, (node, join.role))?;
+    let facts = GatewayFacts {
+        node,
+        role: join.role,
+        locality: join.locality.clone(),
+        cluster_addrs: join.cluster_addrs.clone(),
+        link_addrs: join.link_addrs.clone(),
+    };
+    let gateways = state.gateways();
+    // one that asks again is in the registry, which need not be told; it says itself where else it is reached by now
+    if state.catalog().gateway(node).is_none_or(|known| known.role != join.role) {
+        state
+            .propose(&format!("gateway {node}"), AddGateway { facts })
+            .await
+            .map_err(|error| refusal(0, error.reason(), error.to_string()))?;
+    }
+    state.registry.add_learner(node).await.map_err(|error| refusal(0, error.reason(), error.to_string()))?;
+    let seal_key = (join.role == GatewayRole::Gateway)
+        .then(|| state.node.seal().map(|seal| seal.to_hex().to_string()))
+        .flatten();
+    tracing::info!(target: LOG_TARGET, gateway = %node, role = %join.role, "a gateway joined the cluster");
+    Ok(GatewayJoined {
+        cluster: state.cluster(),
+        node,
+        chain,
+        bundle: state.own_bundle(&state.catalog()),
+        gateways,
+        seal_key,
+    })
+}
+
+fn sign(
+    state: &GatewayState,
+    ca: &ClusterCa,
+    csr: &[u8],
+    (node, role): SiblingIdentity,
+) -> Result<Vec<Vec<u8>>, Refusal> {
+    let id = SpiffeId::node(&state.node.cluster().trust_domain, role, node);
+    ca.sign_svid(csr, &id, SystemTime::now(), GATEWAY_SVID_TTL)
+        .map_err(|error| refusal(0, error.reason(), error.to_string()))
+}
+
+/// A new SVID of the identity that the caller has, if the registry knows it. Forwarders ask for it; a signing gateway signs its
+/// own, and no answer here keeps it from that.
+async fn renew(state: &GatewayState, csr: &[u8], caller: SiblingIdentity) -> Result<Vec<Vec<u8>>, Refusal> {
+    let (node, role) = caller;
+    // the leader is asked: this replica may not have heard of a removal, which a new SVID would leave behind
+    let current = state.registry.current().await;
+    let current = current.map_err(|error| refusal(0, error.reason(), error.to_string()))?;
+    if current.gateway(node).map(|gateway| gateway.role) == Some(role) {
+        let ca = state.ca().map_err(|error| refusal(0, "cannot-sign", error.to_string()))?;
+        return sign(state, &ca, csr, caller);
+    }
+    let message = format!(
+        "the registry knows no {role} {node}: if it goes on, use a new --data-dir and a new token of role {role}"
+    );
+    Err(refusal(0, "gateway-unknown", message))
+}
+
+/// Answers one call.
+async fn reply(state: GatewayState, caller: SiblingIdentity, send: SendStream, receive: RecvStream) {
+    let (node, role) = caller;
+    let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(receive));
+    let Ok(Ok(Some(message))) = tokio::time::timeout(REQUEST_TIMEOUT, reader.next::<PeerMessage>()).await
+    else {
+        return;
+    };
+    let reply: PeerMessage = match message {
+        PeerMessage::Call(_) if MembershipStatus::of(&state, node) == MembershipStatus::Removed => {
+            removed_refusal(node).into()
+        }
+        PeerMessage::Call(call) if !may_call(role, MembershipStatus::of(&state, node), call.method) => {
+            let message = format!("{role} {node} may not change the registry: it is a forwarder");
+            refusal(0, "wrong-role", message).into()
+        }
+        PeerMessage::Call(call) => match state.registry.handle_call(node, call.method, call.body).await {
+            Ok(body) => Reply { body }.into(),
+            Err(RaftCallError::Refused { reason, message }) => refusal(0, &reason, message).into(),
+            Err(error) => refusal(0, error.reason(), error.to_string()).into(),
+        },
+        PeerMessage::Renew(RenewGateway { csr }) => match renew(&state, &csr, caller).await {
+            Ok(chain) => GatewayRenewed { chain }.into(),
+            Err(refused) => refused.into(),
+        },
+        // a forwarder has no say in who may do what, and serves no operators
+        PeerMessage::AskDryRuns(_) if role == GatewayRole::Gateway => {
+            state.soft().dry_runs.counts(Instant::now()).into()
+        }
+        PeerMessage::UpdateFacts(update) => match record_facts(&state, caller, update.facts).await {
+            Ok(()) => FactsUpdated {}.into(),
+            Err(refused) => refused.into(),
+        },
+        PeerMessage::TellName(request) => match record_name(&state, caller, request.name).await {
+            Ok(()) => FactsUpdated {}.into(),
+            Err(refused) => refused.into(),
+        },
+        _ => refusal(0, "protocol-violation", "not a call").into(),
+    };
+    if writer.send(&reply).await.is_ok() {
+        let _ = writer.finish();
+    }
+}
+
+/// The answer to a gateway that was removed: it ends when it hears it.
+fn removed_refusal(node: NodeId) -> Refusal {
+    let message = causeway_catalog::Refusal::GatewayRemoved { node }.to_string();
+    refusal(0, GATEWAY_REMOVED, message)
+}
+
+/// Records where the caller is reached; its role is fixed.
+async fn record_facts(
+    state: &GatewayState,
+    (node, role): SiblingIdentity,
+    facts: GatewayFacts,
+) -> Result<(), Refusal> {
+    if facts.node != node || facts.role != role || state.role_of(node) != Some(role) {
+        let message = format!("{role} {node} may change its own addresses and place only");
+        return Err(refusal(0, "wrong-role", message));
+    }
+    let recorded = state.propose(&format!("gateway {node}"), UpdateGateway { facts }).await;
+    recorded.map(drop).map_err(|error| refusal(0, error.reason(), error.to_string()))
+}
+
+/// Records what people call the caller.
+async fn record_name(
+    state: &GatewayState,
+    (node, role): SiblingIdentity,
+    name: GatewayName,
+) -> Result<(), Refusal> {
+    if state.role_of(node) != Some(role) {
+        return Err(refusal(0, "wrong-role", format!("the registry knows no {role} {node}")));
+    }
+    let recorded = state.propose(&format!("gateway {node}"), NameGateway { node, name }).await;
+    recorded.map(drop).map_err(|error| refusal(0, error.reason(), error.to_string()))
+}
+
+/// What this replica of the registry knows of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum MembershipStatus {
+    Known(GatewayRole),
+    /// Not heard of. A replica may lag behind, and what would tell it may be the very call of that node.
+    Unknown,
+    Removed,
+}
+
+impl MembershipStatus {
+    fn of(state: &GatewayState, node: NodeId) -> Self {
+        match state.role_of(node) {
+            Some(role) => Self::Known(role),
+            None if state.catalog().removed_at(node).is_some() => Self::Removed,
+            None => Self::Unknown,
+        }
+    }
+}
+
+/// Whether a node whose certificate gives it `role` may make a call. A forwarder is trusted with packets only: it may ask how far
+/// the registry is, and nothing that could change it. A Raft message could (Raft believes whoever has a newer term). Who was
+/// removed, or is known in another role, has no more say than a forwarder.
+fn may_call(role: GatewayRole, membership: MembershipStatus, method: RegistryMethod) -> bool {
+    let gateway = match membership {
+        MembershipStatus::Known(known) => known == GatewayRole::Gateway,
+        MembershipStatus::Unknown => true,
+        MembershipStatus::Removed => false,
+    };
+    method == RegistryMethod::ReadIndex || role == GatewayRole::Gateway && gateway
+}
+
+/// Whether a node whose certificate gives it `role`, and which the registry knows as `known`, may say `message`. No sidecar attaches
+/// to a forwarder, so it has no rows, and an honest one never says anything of them: it says that it lives, and asks for the rows
+/// of others.
+fn may_send_presence(role: GatewayRole, known: Option<GatewayRole>, message: &PresenceMessage) -> bool {
+    match message {
+        PresenceMessage::Deltas { .. } | PresenceMessage::Snapshot { .. } => {
+            role == GatewayRole::Gateway && known != Some(GatewayRole::Forwarder)
+        }
+        PresenceMessage::Hello { .. }
+        | PresenceMessage::Digest { .. }
+        | PresenceMessage::SnapshotRequest { .. }
+        | PresenceMessage::Heartbeat { .. } => true,
+    }
+}
+
+/// Takes what a sibling says of its rows; why it is not believed if it is not.
+fn handle_presence(
+    peers: &ClusterPeers,
+    state: &GatewayState,
+    (node, role): SiblingIdentity,
+    presence: &[u8],
+) -> Result<(), (&'static str, String)> {
+    let message = causeway_wire::codec::from_slice::<PresenceMessage>(presence)
+        .map_err(|error| (error.reason(), error.to_string()))?;
+    let known = state.catalog().gateway(node).map(|gateway| gateway.role);
+    if !may_send_presence(role, known, &message) {
+        return Err(("wrong-role", format!("{role} {node} has no workloads: no sidecar attaches to it")));
+    }
+    if let PresenceMessage::Hello { incarnation, .. } = &message {
+        peers.record_incarnation(node, *incarnation);
+    }
+    let (handled, bad) = {
+        let presence = &mut state.soft().presence;
+        (presence.handle_message(Instant::now(), node, message), presence.take_bad_row(node))
+    };
+    if let Some(error) = bad {
+        tracing::warn!(
+            target: LOG_TARGET,
+            gateway = %node, reason = error.reason(),
+            "rows of a gateway are left out, this one first: {error}; is it of another release?"
+        );
+    }
+    handled.map_err(|error| (error.reason(), error.to_string()))
+}
+
+async fn read_presence(
+    peers: ClusterPeers,
+    state: GatewayState,
+    caller: SiblingIdentity,
+    receive: RecvStream,
+) {
+    let (node, role) = caller;
+    let mut reader = FrameReader::new(receive);
+    let mut meter = state.metrics.meter("raft");
+    let known = state.gateways().iter().any(|gateway| gateway.node == node);
+    if known {
+        state.soft().presence.handle_peer_up(Instant::now(), node);
+        state.presence_work.notify_one();
+    }
+    while let Ok(Some(message)) = reader.next::<PeerMessage>().await {
+        meter.skipped(reader.skipped());
+        let presence = match message {
+            PeerMessage::Presence(presence) => presence,
+            PeerMessage::Hello(hello) if hello.node == node => {
+                state.registry.announce(node, hello.commands);
+                continue;
+            }
+            PeerMessage::Status(mut status) => {
+                // a forwarder serves no admin API
+                status.admin = status.admin.filter(|_| caller.1 == GatewayRole::Gateway);
+                state.soft().siblings.handle_status(Instant::now(), node, status);
+                continue;
+            }
+            PeerMessage::Reaches(reaches) => {
+                links::handle_sibling_reach(&state, node, reaches);
+                continue;
+            }
+            PeerMessage::PairReports(reports) => {
+                links::handle_sibling_reports(&state, node, role, &reports);
+                continue;
+            }
+            _ => continue,
+        };
+        if let Err((reason, cause)) = handle_presence(&peers, &state, caller, &presence.body) {
+            tracing::debug!(target: LOG_TARGET, gateway = %node, reason, cause, "presence was not believed");
+        }
+        state.presence_work.notify_one();
+    }
+    meter.skipped(reader.skipped());
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,80 @@
+//! The hub's account of an open connection.
+
+use super::LinkedGateway;
+use crate::links::health::HealthFeed;
+use crate::state::GatewayState;
+use causeway_federation::ImportChange;
+use causeway_model::{ClusterId, Epoch, NodeId, Revision};
+use std::time::Instant;
+
+const LOG_TARGET: &str = "causeway_gateway::links::session::open";
+
+/// Counts a connection for as long as it lives.
+pub(super) struct LinkSessionGuard<'h> {
+    state: &'h GatewayState,
+    cluster: ClusterId,
+    node: NodeId,
+    /// Whether the peer's exports are taken over this connection.
+    imports: bool,
+    /// Whether it counts as one over which the two gateways hear each other.
+    hello_done: bool,
+}
+
+impl<'h> LinkSessionGuard<'h> {
+    /// A connection with `peer` is open: returns where our copy of its exports ends. `None` if its cluster is not linked.
+    pub(super) fn new(
+        state: &'h GatewayState,
+        peer: &LinkedGateway,
+    ) -> Option<(Self, Option<(Epoch, Revision)>)> {
+        let (cluster, node) = (peer.cluster.id, peer.node);
+        let opened = state.with_peer_mut(cluster, |linked| {
+            *linked.sessions.entry(node).or_insert(0) += 1;
+            (linked.imports.handle_open(Instant::now(), node), ImportChange::default())
+        })?;
+        let (imports, have) = match opened {
+            Ok(have) => (true, have),
+            Err(error) => {
+                tracing::info!(target: LOG_TARGET, cluster = %peer.cluster.name, %node, reason = error.reason(), "{error}");
+                (false, None)
+            }
+        };
+        Some((Self { state, cluster, node, imports, hello_done: false }, have))
+    }
+
+    /// Whether the peer's exports are taken over this connection.
+    pub(super) fn holds_imports(&self) -> bool {
+        self.imports
+    }
+
+    /// The peer said hello, its clock being `ahead` of this one's by so many seconds. Returns what it is to be told of who hears whom;
+    /// `None` if its cluster is not linked any more.
+    pub(super) fn hello_done(&mut self, release: String, skew: i64) -> Option<HealthFeed> {
+        let now = Instant::now();
+        let feed = self.state.with_peer_mut(self.cluster, |linked| {
+            linked.release = Some(release);
+            linked.clock_skew = Some((self.node, skew));
+            (linked.health.handle_open(now, self.node), linked.imports.handle_activity(now))
+        })?;
+        self.hello_done = true;
+        self.state.pair_reports.wake();
+        Some(feed)
+    }
+}
+
+impl Drop for LinkSessionGuard<'_> {
+    fn drop(&mut self) {
+        self.state.with_peer_mut(self.cluster, |linked| {
+            if let Some(count) = linked.sessions.get_mut(&self.node) {
+                *count = count.saturating_sub(1);
+                if *count == 0 {
+                    linked.sessions.remove(&self.node);
+                }
+            }
+            if self.hello_done {
+                linked.health.handle_closed(Instant::now(), self.node);
+            }
+            let closed = self.imports.then(|| linked.imports.handle_closed(Instant::now(), self.node));
+            ((), closed.unwrap_or_default())
+        });
+    }
+}

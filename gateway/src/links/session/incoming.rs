@@ -1,0 +1,314 @@
+//! What the peer says, and what comes of it.
+
+use super::close_reason::LinkCloseReason;
+use super::outgoing::OutgoingQueue;
+use super::{LinkedGateway, registry_updates};
+use crate::links::health::is_link_gateway;
+use crate::links::introduction::{check_bundle, check_gateways};
+use crate::links::transit::DirectSession;
+use crate::state::{GatewayState, LinkedCluster};
+use causeway_federation::{DigestAction, ImportChange};
+use causeway_model::{NodeId, Revision, ServiceHandle, WorkloadId};
+use causeway_wire::link::{
+    Descriptions, Endpoints, Exports, ExportsDigest, Facts, FactsTaken, HaveExports, Heartbeat, LinkMessage,
+    MAX_PAIR_REPORTS, MAX_PATHS, PairReports, PeerInstancesGone, UseServices, WatchPeerInstances,
+};
+use std::time::{Duration, Instant};
+use tokio::task::JoinHandle;
+
+const LOG_TARGET: &str = "causeway_gateway::links::session::hear";
+
+/// The most services in use that a peer may name.
+const MAX_USED: usize = 4096;
+/// The most instances that a peer may watch, or say are gone, at a time.
+const MAX_INSTANCES: usize = 65_536;
+/// How long a gateway that does not lead the registry waits for one that does to record a peer's facts; as much again at
+/// random.
+const FOLLOWER_FACTS_DELAY: Duration = Duration::from_millis(500);
+/// How often it is looked whether everybody here has taken what the peer said.
+const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How often it is said again.
+const APPLIED_RESEND_INTERVAL: Duration = Duration::from_secs(5);
+/// From how many linked clusters a snapshot of their exports is fetched at a time: a gateway that starts has hundreds to fetch, and
+/// what comes all at once finds no room.
+const MAX_CONCURRENT_SNAPSHOTS: usize = 16;
+/// When to try again to record a peer's facts.
+const FACTS_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Takes what one connection hears.
+pub(super) struct IncomingHandler<'h> {
+    state: &'h GatewayState,
+    peer: &'h LinkedGateway,
+    /// Whether the peer's exports are taken over this connection.
+    imports: bool,
+    /// What it says of paths; nothing is taken on a connection that passes through other clusters.
+    direct: Option<DirectSession>,
+    /// The peer's facts, while the registry may lack them.
+    facts: Option<Facts>,
+    /// The revision of the newest facts that came.
+    newest: Option<Revision>,
+    facts_due: Option<Instant>,
+    update: Option<JoinHandle<()>>,
+    /// What the peer said of itself last, until everybody here has taken it.
+    unapplied: Option<(Facts, Instant)>,
+}
+
+impl<'h> IncomingHandler<'h> {
+    pub(super) fn new(
+        state: &'h GatewayState,
+        peer: &'h LinkedGateway,
+        imports: bool,
+        direct: Option<DirectSession>,
+    ) -> Self {
+        Self {
+            state,
+            peer,
+            imports,
+            direct,
+            facts: None,
+            newest: None,
+            facts_due: None,
+            update: None,
+            unapplied: None,
+        }
+    }
+
+    /// Takes `message`; an error ends the connection.
+    pub(super) fn handle_message(
+        &mut self,
+        now: Instant,
+        message: LinkMessage,
+        outgoing: &mut OutgoingQueue<'_>,
+    ) -> Result<(), LinkCloseReason> {
+        self.with_peer(|linked| ((), linked.imports.handle_activity(now)));
+        match message {
+            LinkMessage::Facts(facts) => self.facts(now, facts)?,
+            LinkMessage::Exports(handle_exports) => self.handle_exports(now, handle_exports, outgoing)?,
+            LinkMessage::Digest(handle_digest) => self.handle_digest(now, &handle_digest, outgoing),
+            LinkMessage::SendSnapshot(_) => outgoing.exports.handle_snapshot_request(),
+            LinkMessage::HaveExports(HaveExports { epoch, revision }) => {
+                outgoing.exports.handle_have((epoch, revision))
+            }
+            LinkMessage::UseServices(UseServices { handles }) => {
+                check_limit("services in use", handles.len(), MAX_USED)?;
+                outgoing.set_used_services(handles);
+            }
+            LinkMessage::Endpoints(handle_endpoints) => self.handle_endpoints(now, handle_endpoints),
+            LinkMessage::WatchInstances(WatchPeerInstances { instances }) => {
+                check_limit("watched instances", instances.len(), MAX_INSTANCES)?;
+                outgoing.set_watched_instances(now, instances);
+            }
+            LinkMessage::InstancesGone(PeerInstancesGone { instances }) => {
+                check_limit("gone instances", instances.len(), MAX_INSTANCES)?;
+                self.handle_gone(instances);
+            }
+            LinkMessage::FactsTaken(FactsTaken { revision }) => {
+                registry_updates::record_confirmation(self.state, self.peer, revision);
+            }
+            LinkMessage::Heartbeat(handle_heartbeat) => self.handle_heartbeat(now, &handle_heartbeat),
+            LinkMessage::PairReports(handle_reports) => {
+                check_limit("reports on pairs of gateways", handle_reports.reports.len(), MAX_PAIR_REPORTS)?;
+                self.handle_reports(now, &handle_reports);
+            }
+            LinkMessage::Routes(routes) => {
+                check_limit("paths through its cluster", routes.paths.len(), MAX_PATHS)?;
+                if let Some(direct) = &self.direct {
+                    direct.handle_routes(&routes);
+                }
+            }
+            LinkMessage::Descriptions(received) => self.handle_descriptions(received),
+            LinkMessage::Unlink(_) => return Err(LinkCloseReason::RemovedByPeer),
+            LinkMessage::Hello(_) => {
+                return Err(LinkCloseReason::Violation("it said hello twice".to_owned()));
+            }
+            LinkMessage::Pair(_) | LinkMessage::Paired(_) | LinkMessage::Refused(_) => {
+                let what = "it speaks of a token on a connection of a link that stands";
+                return Err(LinkCloseReason::Violation(what.to_owned()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Time has passed.
+    pub(super) fn handle_timeout(&mut self, now: Instant, outgoing: &mut OutgoingQueue<'_>) {
+        if let Some((facts, due)) = self.unapplied.as_mut().filter(|(_, due)| *due <= now) {
+            *due = now + APPLIED_POLL_INTERVAL;
+            if registry_updates::is_applied(self.state, self.peer, facts, now) {
+                outgoing.confirm_facts(facts.revision);
+                // said again from time to time: who hears it may be without a leader to record it
+                *due = now + APPLIED_RESEND_INTERVAL;
+            }
+        }
+        if self.facts_due.is_some_and(|due| due <= now) {
+            self.record_facts(now);
+        }
+    }
+
+    /// When time alone changes something here.
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.facts_due.into_iter().chain(self.unapplied.as_ref().map(|(_, due)| *due)).min()
+    }
+
+    fn with_peer<T>(&self, change: impl FnOnce(&mut LinkedCluster) -> (T, ImportChange)) -> Option<T> {
+        self.state.with_peer_mut(self.peer.cluster.id, change)
+    }
+
+    fn facts(&mut self, now: Instant, facts: Facts) -> Result<(), LinkCloseReason> {
+        check_bundle(&self.peer.cluster.trust_domain, &facts.bundle)
+            .and_then(|()| check_gateways(&facts.gateways))
+            .map_err(|what| LinkCloseReason::Violation(format!("its facts are not accepted: {what}")))?;
+        if self.newest.is_some_and(|newest| newest >= facts.revision) {
+            return Ok(());
+        }
+        self.newest = Some(facts.revision);
+        self.unapplied = Some((facts.clone(), now));
+        // what waits is out of date, whether this is news to the registry or what it has already
+        (self.facts, self.facts_due) = (None, None);
+        if registry_updates::is_new(&self.state.catalog(), self.peer, &facts) {
+            let is_leader = self.state.registry.status().leader == Some(self.state.node.id());
+            let delay = if is_leader {
+                Duration::ZERO
+            } else {
+                FOLLOWER_FACTS_DELAY.mul_f64(1.0 + rand::random::<f64>())
+            };
+            self.facts = Some(facts);
+            self.facts_due = Some(now + delay);
+        }
+        Ok(())
+    }
+
+    fn record_facts(&mut self, now: Instant) {
+        self.facts_due = None;
+        let Some(facts) = &self.facts else { return };
+        if !registry_updates::is_new(&self.state.catalog(), self.peer, facts) {
+            self.facts = None;
+            return;
+        }
+        self.facts_due = Some(now + FACTS_RETRY_INTERVAL);
+        if self.update.as_ref().is_some_and(|update| !update.is_finished()) {
+            return;
+        }
+        // all connections of the link share one allowance; what comes while it is used up takes the place of what waits
+        match self.with_peer(|linked| (linked.try_acquire_facts_write(now), ImportChange::default())) {
+            Some(Ok(())) => {
+                self.update = Some(registry_updates::record_facts(self.state, self.peer, facts.clone()))
+            }
+            Some(Err(due)) => self.facts_due = Some(due),
+            None => self.facts_due = None,
+        }
+    }
+
+    fn handle_exports(
+        &self,
+        now: Instant,
+        handle_exports: Exports,
+        outgoing: &mut OutgoingQueue<'_>,
+    ) -> Result<(), LinkCloseReason> {
+        if !self.imports {
+            return Ok(());
+        }
+        let node = self.peer.node;
+        let result =
+            self.with_peer(|linked| match linked.imports.handle_exports(now, node, handle_exports) {
+                Ok(change) => (Ok(()), change),
+                Err(error) => (Err(error), ImportChange::default()),
+            });
+        let Some(Err(error)) = result else { return Ok(()) };
+        if error.is_violation() {
+            return Err(LinkCloseReason::Violation(error.to_string()));
+        }
+        if matches!(error, causeway_federation::ImportError::NotOpen(_)) {
+            return Err(LinkCloseReason::Inconsistent);
+        }
+        tracing::debug!(target: LOG_TARGET, cluster = %self.peer.cluster.name, %node, reason = error.reason(), "{error}");
+        if error.needs_snapshot() {
+            outgoing.request_snapshot();
+        }
+        Ok(())
+    }
+
+    fn handle_digest(&self, now: Instant, handle_digest: &ExportsDigest, outgoing: &mut OutgoingQueue<'_>) {
+        if !self.imports {
+            return;
+        }
+        let node: NodeId = self.peer.node;
+        let has_capacity = self.state.snapshots_in_flight(now) < MAX_CONCURRENT_SNAPSHOTS;
+        let verdict = self.with_peer(|linked| {
+            let outcome = linked.imports.handle_digest(now, node, handle_digest, has_capacity);
+            ((outcome.action, outcome.adopted), outcome.change)
+        });
+        match verdict {
+            Some((DigestAction::RequestSnapshot, _)) => outgoing.request_snapshot(),
+            Some((DigestAction::InSync, adopted)) => {
+                outgoing.confirm_exports((handle_digest.epoch, handle_digest.revision), adopted);
+            }
+            Some((DigestAction::Wait, _)) | None => {}
+        }
+    }
+
+    fn handle_endpoints(&self, now: Instant, received: Endpoints) {
+        let handle: ServiceHandle = received.handle;
+        let result = self.with_peer(|linked| {
+            let result = linked.endpoints.handle_endpoints(now, received);
+            let mut change = ImportChange::default();
+            if let Some(import) = linked.imports.by_handle(handle).filter(|_| result.changed) {
+                change.changed.insert(import.name());
+            }
+            (result, change)
+        });
+        if let Some(result) = result.filter(|result| result.dropped > 0) {
+            let (cluster, node) = (&self.peer.cluster.name, self.peer.node);
+            tracing::debug!(target: LOG_TARGET, %cluster, %node, %handle, dropped = result.dropped, unasked = result.unsolicited, "endpoints not taken");
+        }
+    }
+
+    fn handle_heartbeat(&self, now: Instant, handle_heartbeat: &Heartbeat) {
+        let node = self.peer.node;
+        self.with_peer(|linked| {
+            (linked.health.handle_heartbeat(now, node, handle_heartbeat), ImportChange::default())
+        });
+        self.state.pair_reports.wake();
+    }
+
+    fn handle_reports(&self, now: Instant, handle_reports: &PairReports) {
+        let (catalog, own) = (self.state.catalog(), self.state.node.cluster().id);
+        let Some(link) = catalog.link_by_id(self.peer.cluster.id) else { return };
+        let is_member = |gateway| is_link_gateway(&catalog, own, link, gateway);
+        self.with_peer(|linked| {
+            (linked.health.handle_peer_reports(now, handle_reports, is_member), ImportChange::default())
+        });
+        self.state.pair_reports.wake();
+    }
+
+    fn handle_descriptions(&self, received: Descriptions) {
+        let (cluster, node) = (self.peer.cluster.id, self.peer.node);
+        let mut soft = self.state.soft();
+        let connected: Vec<NodeId> =
+            soft.peers.get(&cluster).map(|peer| peer.sessions.keys().copied().collect()).unwrap_or_default();
+        let dropped =
+            soft.descriptions.handle_update((cluster, node), received, |other| connected.contains(&other));
+        drop(soft);
+        if dropped > 0 {
+            let cluster = &self.peer.cluster.name;
+            tracing::debug!(target: LOG_TARGET, %cluster, %node, dropped, "what its platform says of services is not kept: there is too much of it");
+        }
+    }
+
+    fn handle_gone(&self, instances: Vec<WorkloadId>) {
+        for instance in instances {
+            self.state.handle_peer_instance_gone(self.peer.cluster.id, instance);
+        }
+    }
+}
+
+fn check_limit(what: &str, count: usize, limit: usize) -> Result<(), LinkCloseReason> {
+    if count > limit {
+        return Err(LinkCloseReason::Violation(format!(
+            "it names {count} {what}, at most {limit} are taken"
+        )));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

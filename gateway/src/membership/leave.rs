@@ -1,0 +1,71 @@
+//! An orderly stop: the registry keeps its leader and its majority, though this gateway may never come back with what is on its disk.
+
+use super::{HANDOVER_TIMEOUT, is_leader, set_voters, transfer_leadership};
+use crate::state::GatewayState;
+use causeway_model::{GatewayFacts, GatewayRole, NodeId};
+use causeway_store::{VoterCandidate, voters_after_shutdown};
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+const LOG_TARGET: &str = "causeway_gateway::members::leave";
+
+/// Between two attempts: a leader has to be elected first, or a gateway that was just started has to catch up.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Gives up this gateway's lead and, where [`voters_after_shutdown`] says so, its vote. Takes 3 s
+/// at most, and no time where nobody could take over.
+pub(crate) async fn leave(state: &GatewayState) {
+    if tokio::time::timeout(HANDOVER_TIMEOUT, resign(state)).await.is_err() {
+        tracing::warn!(
+            target: LOG_TARGET,
+            "this gateway stops without having handed over its vote in the registry: without it, changes may be refused until it is back"
+        );
+    }
+}
+
+async fn resign(state: &GatewayState) {
+    let node = state.node.id();
+    loop {
+        let status = state.registry.status();
+        let voters: BTreeSet<NodeId> = status.voters.into_iter().collect();
+        let candidates = candidates(state, Instant::now());
+        let others = candidates.iter().any(|other| other.is_signer && other.alive && !other.unready);
+        if !voters.contains(&node) || !others || status.failure.is_some() {
+            return;
+        }
+        let Some(next) = voters_after_shutdown(&voters, node, &candidates) else {
+            if is_leader(state) {
+                transfer_leadership(state).await;
+            }
+            return;
+        };
+        match set_voters(state, next).await {
+            Ok(()) => return,
+            Err(error) => {
+                tracing::debug!(target: LOG_TARGET, reason = error.reason(), "the vote is not handed over yet: {error}")
+            }
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// The other gateways, by what they said last. The leader checks once more whether they can vote.
+fn candidates(state: &GatewayState, now: Instant) -> Vec<VoterCandidate> {
+    let (catalog, own) = (state.catalog(), state.node.id());
+    let soft = state.soft();
+    let candidate = |facts: &GatewayFacts| {
+        let last_status = soft.siblings.get(now, facts.node).map(|(status, _)| status);
+        let dead_for = soft.siblings.dead_for(now, facts.node);
+        VoterCandidate {
+            node: facts.node,
+            is_signer: facts.role == GatewayRole::Gateway,
+            alive: last_status.is_some() && dead_for.is_none(),
+            unready: last_status.is_some_and(|status| !status.ready),
+            draining: catalog.is_draining(facts.node),
+            behind: last_status.map(|status| catalog.revision().0.saturating_sub(status.revision.0)),
+            zone: format!("{}/{}", facts.locality.region, facts.locality.zone),
+            dead_for,
+        }
+    };
+    catalog.gateways().filter(|facts| facts.node != own).map(candidate).collect()
+}

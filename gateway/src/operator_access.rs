@@ -1,0 +1,264 @@
+//! What operators reach this gateway by: the admin API's certificate and the context of the command line, kept true while the roots
+//! rotate and gateways come and go.
+
+mod admin_addresses;
+
+use crate::admin;
+use crate::cluster_peers::ClusterPeers;
+use crate::config::GatewayConfig;
+use crate::context::{ContextError, ContextFile, MAX_FALLBACK_ADDRS, context_dir, context_path};
+use crate::state::GatewayState;
+use admin_addresses::AdminAddresses;
+use causeway_identity::{KeyPair, certificate_pem, web_server_config};
+use causeway_model::{GatewayRole, HostPort, Revision};
+use causeway_runtime::{bind_tcp, serve_https};
+use rustls::ServerConfig;
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+use tokio::sync::watch;
+
+const LOG_TARGET: &str = "causeway_gateway::operator";
+
+/// How long the admin API's certificate lives; it is made anew at every start, when the roots change, and in time.
+const CERT_TTL: Duration = Duration::from_secs(365 * 24 * 3600);
+/// When it is made anew.
+const CERT_RENEW_AFTER: Duration = Duration::from_secs(240 * 24 * 3600);
+/// How often it is looked whether something changed.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Serves the admin API at `addr` and writes the context; nothing on a forwarder.
+pub(crate) fn serve(
+    (state, peers): (&GatewayState, &ClusterPeers),
+    config: &GatewayConfig,
+    addr: SocketAddr,
+) -> anyhow::Result<Option<SocketAddr>> {
+    let (Some(credential), GatewayRole::Gateway) = (state.node.credential(), state.node.role()) else {
+        tracing::warn!(target: LOG_TARGET, "a forwarder holds no signing key and serves no admin API: --admin is ignored");
+        return Ok(None);
+    };
+    let listener = bind_tcp("admin API (HTTPS)", "--admin", addr)?;
+    let local = listener.local_addr()?;
+    let names = AdminAddresses::new(local, &config.admin_names, &state.node.facts());
+    if let Some(reached) = &names.external {
+        // set once, by the one start of this gateway
+        let _ = state.admin.set(reached.clone());
+    }
+    // before the certificate is made, so that no change is missed
+    let signed_by = signer_revision(state);
+    let (tls, reloads) = watch::channel(issue_tls_config(state, &names.cert_names)?);
+    let router = admin::router(state.clone(), peers.clone(), credential.clone());
+    state.tasks.spawn_critical("admin API", serve_https(listener, reloads, router, state.tasks.token()));
+    let here = || HostPort::from(SocketAddr::from((Ipv4Addr::LOCALHOST, local.port())));
+    let context = ContextWriter::new(state, config, &names.external.unwrap_or_else(here), credential);
+    state
+        .tasks
+        .spawn_critical("operator access", run(state.clone(), names.cert_names, (tls, signed_by), context));
+    Ok(Some(local))
+}
+
+/// TLS with a new certificate for `names`, of the root that signs now.
+fn issue_tls_config(state: &GatewayState, names: &[String]) -> anyhow::Result<Arc<ServerConfig>> {
+    let key = KeyPair::generate()?;
+    let chain = state.ca()?.sign_web(&key.csr()?, names, SystemTime::now(), CERT_TTL)?;
+    Ok(web_server_config(chain, &key)?)
+}
+
+/// The certificate in use, and since which revision its signer signs.
+type AdminTls = (watch::Sender<Arc<ServerConfig>>, Option<Revision>);
+
+/// The revision since which the root signs that does.
+fn signer_revision(state: &GatewayState) -> Option<Revision> {
+    state.catalog().cluster().map(|cluster| cluster.ca.activated)
+}
+
+/// Follows the roots and the other gateways until the process stops.
+async fn run(
+    state: GatewayState,
+    names: Vec<String>,
+    (tls, mut signed_by): AdminTls,
+    mut context: ContextWriter,
+) {
+    let stop = state.tasks.token();
+    let mut signed = Instant::now();
+    loop {
+        context.write_if_changed(&state);
+        tokio::select! {
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            () = stop.cancelled() => return,
+        }
+        let signs = signer_revision(&state);
+        if signs == signed_by && signed.elapsed() < CERT_RENEW_AFTER {
+            continue;
+        }
+        match issue_tls_config(&state, &names) {
+            Ok(config) => {
+                tls.send_replace(config);
+                (signed_by, signed) = (signs, Instant::now());
+                tracing::info!(target: LOG_TARGET, "the admin API has a new certificate");
+            }
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, "the admin API keeps its certificate for now: {error}")
+            }
+        }
+    }
+}
+
+/// The context that this gateway writes: the cluster's first gateway under the cluster's name, every other one only when it is
+/// told a name.
+struct ContextWriter {
+    name: Option<String>,
+    admin: String,
+    /// The cluster's, until it is replaced.
+    credential: String,
+    /// The folder of contexts in the data directory, for where the usual one cannot be written.
+    fallback_dir: PathBuf,
+    written: Option<ContextFile>,
+    failed: bool,
+}
+
+impl ContextWriter {
+    fn new(state: &GatewayState, config: &GatewayConfig, admin: &HostPort, credential: String) -> Self {
+        let joined =
+            config.join.is_some() || state.node.seeds().iter().all(|seed| seed.node != state.node.id());
+        let name = match &config.context {
+            None if joined => None,
+            None => Some(state.node.cluster().name.to_string()),
+            name => name.clone(),
+        };
+        let fallback_dir = config.data_dir.join("contexts");
+        Self { name, admin: url(admin), credential, fallback_dir, written: None, failed: false }
+    }
+
+    /// The context as it should be now.
+    fn desired(&self, state: &GatewayState) -> ContextFile {
+        let catalog = state.catalog();
+        let roots = state.own_bundle(&catalog).roots;
+        let others = state.soft().siblings.admin_addrs();
+        ContextFile {
+            admin: self.admin.clone(),
+            credential: admin::shared_credential(state, &catalog, &self.credential),
+            ca: roots.iter().map(|root| certificate_pem(root)).collect(),
+            also: others.iter().map(url).filter(|url| *url != self.admin).collect(),
+        }
+    }
+
+    fn write_if_changed(&mut self, state: &GatewayState) {
+        let Some(name) = &self.name else { return };
+        let desired = self.desired(state);
+        // a gateway that is away for a moment stays in it
+        let up_to_date = self.written.as_ref().is_some_and(|written| {
+            let full = written.also.len() >= MAX_FALLBACK_ADDRS;
+            let same = written.ca == desired.ca && written.credential == desired.credential;
+            same && (full || desired.also.iter().all(|url| written.also.contains(url)))
+        });
+        if up_to_date {
+            return;
+        }
+        let usual =
+            context_dir(|name| std::env::var_os(name)).and_then(|dir| write(&dir, name, desired.clone()));
+        let fallback_dir = self.fallback_dir.clone();
+        let (path, written) = match usual
+            .or_else(|error| write(&fallback_dir, name, desired).map_err(|_| error))
+        {
+            Ok(done) => done,
+            Err(error) => {
+                if !std::mem::replace(&mut self.failed, true) {
+                    tracing::warn!(target: LOG_TARGET, context = name, %error, "the CLI context could not be written; it is tried again");
+                }
+                return;
+            }
+        };
+        if path.starts_with(&fallback_dir) {
+            tracing::warn!(
+                target: LOG_TARGET,
+                context = name, path = %path.display(),
+                "the CLI context is in the data directory, because its usual folder cannot be written: copy it to the operators' \
+                 ~/.config/causeway/contexts, or run `CAUSEWAY_CONTEXT_DIR={} causeway status` here",
+                fallback_dir.display()
+            );
+        } else {
+            tracing::info!(target: LOG_TARGET, context = name, path = %path.display(), "CLI context written");
+        }
+        (self.written, self.failed) = (Some(written), false);
+    }
+}
+
+fn url(addr: &impl std::fmt::Display) -> String {
+    format!("https://{addr}")
+}
+
+/// Writes `context` as `name` into the folder `dir`; returns where it is, and what is in it.
+fn write(dir: &Path, name: &str, mut context: ContextFile) -> Result<(PathBuf, ContextFile), ContextError> {
+    let path = context_path(dir, name)?;
+    merge_or_back_up(&path, &mut context)?;
+    context.write(&path)?;
+    Ok((path, context))
+}
+
+/// Whether `url` is of no machine in particular, as in contexts of earlier releases.
+fn is_unspecified(url: &str) -> bool {
+    let addr = url.strip_prefix("https://").and_then(|addr| addr.parse::<HostPort>().ok());
+    addr.is_some_and(|addr| addr.is_unspecified())
+}
+
+/// A context of the same name that leads to another cluster is kept beside the new one; of one that leads to the same cluster the
+/// further gateways are kept, which an operator may have added.
+fn merge_or_back_up(path: &Path, context: &mut ContextFile) -> Result<(), ContextError> {
+    let Ok(old) = ContextFile::read(path) else { return Ok(()) };
+    // the roots change in a rotation, and the credential when it is replaced
+    if old.credential == context.credential || old.ca == context.ca {
+        let others = old.also.into_iter().chain([old.admin]);
+        let others = others.filter(|url| *url != context.admin && !is_unspecified(url));
+        // those that live first
+        let mut seen = BTreeSet::new();
+        let all = context.also.drain(..).chain(others).filter(|url| seen.insert(url.clone()));
+        context.also = all.take(MAX_FALLBACK_ADDRS).collect();
+        return Ok(());
+    }
+    let kept = path.with_extension("toml.old");
+    tracing::warn!(target: LOG_TARGET, kept = %kept.display(), "a CLI context of this name led to another cluster; it is kept under another name");
+    old.write(&kept)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn context(admin: &str, credential: &str, also: &[&str]) -> ContextFile {
+        ContextFile {
+            admin: admin.into(),
+            credential: credential.into(),
+            ca: "pem".into(),
+            also: also.iter().map(ToString::to_string).collect(),
+        }
+    }
+
+    #[test]
+    fn an_address_that_nobody_can_reach_leaves_the_context() {
+        let folder = tempfile::tempdir().unwrap();
+        let old = context("https://0.0.0.0:7444", "iad", &["https://[::]:7444", "https://b:1"]);
+        old.write(&folder.path().join("iad.toml")).unwrap();
+        let (_, new) = write(folder.path(), "iad", context("https://a:1", "iad", &[])).unwrap();
+        assert_eq!((new.admin.as_str(), new.also), ("https://a:1", vec!["https://b:1".to_owned()]));
+    }
+
+    #[test]
+    fn a_context_of_the_same_cluster_is_completed_and_another_ones_kept() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("iad.toml");
+        let write = |context| super::write(folder.path(), "iad", context);
+        let (_, first) = write(context("https://a:1", "iad", &[])).unwrap();
+        assert_eq!(ContextFile::read(&path).unwrap(), first);
+        let (_, second) = write(context("https://b:1", "iad", &["https://c:1"])).unwrap();
+        assert_eq!(second.also, ["https://c:1", "https://a:1"]);
+        let (_, replaced) = write(context("https://b:1", "iad-2", &[])).unwrap();
+        assert_eq!(replaced.also, ["https://c:1", "https://a:1"]);
+        let other = ContextFile { ca: "other".into(), ..context("https://z:1", "phx", &[]) };
+        let (_, third) = write(other).unwrap();
+        assert_eq!((third.also.len(), ContextFile::read(&path).unwrap()), (0, third));
+        assert_eq!(ContextFile::read(&path.with_extension("toml.old")).unwrap(), replaced);
+    }
+}

@@ -1,0 +1,275 @@
+//! What this gateway remembers of attestors: the keys that it has read, and the evidence that it has seen.
+
+use causeway_catalog::Catalog;
+use causeway_identity::{CertificateDer, all_expired};
+use causeway_jwks::{JwksClient, JwksGeneration, JwksSubscription};
+use causeway_jwt::{Jwks, JwksError, JwtVerifier};
+use causeway_model::{
+    Attestor, JwksUri, KeySource, Label, PemCertificates, Platform, PlatformIssuer, PlatformKeys, PublicKeys,
+};
+use futures_util::future::join_all;
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
+
+/// How much evidence is remembered.
+const MAX_SEEN: usize = 4_096;
+
+/// An issuer whose word counts, with its keys as they are now.
+#[derive(Clone, Debug)]
+pub(super) struct AttestorIssuer {
+    pub(super) issuer: JwtVerifier,
+    /// Where its keys are to be fetched from, if they could not be yet.
+    pub(super) unfetched_uri: Option<JwksUri>,
+}
+
+impl AttestorIssuer {
+    pub(super) fn new(platform: &PlatformIssuer, keys: Arc<Jwks>) -> Self {
+        let audiences = vec![platform.audience.to_string()];
+        let issuer = JwtVerifier { issuer: platform.issuer.to_string(), audiences, keys };
+        Self { issuer, unfetched_uri: None }
+    }
+}
+
+/// The issuer that an attestor's document describes, or why its keys are of no use.
+pub(super) type LoadedIssuer = Result<AttestorIssuer, JwksError>;
+
+/// By what the word of an attestor's platform is verified.
+pub(super) enum EvidenceVerifier {
+    /// Its tokens, by the keys of their issuer.
+    Tokens(LoadedIssuer),
+    /// What it signed, by these certificates.
+    Certificates(Arc<[CertificateDer<'static>]>),
+}
+
+/// An attestor, and how its platform's word is verified now.
+pub(super) struct ActiveAttestor {
+    pub(super) name: Label,
+    pub(super) attestor: Arc<Attestor>,
+    pub(super) verifier: EvidenceVerifier,
+}
+
+/// The keys of an attestor.
+enum AttestorKeys {
+    Inline(Result<Arc<Jwks>, JwksError>),
+    Published(Arc<JwksSubscription>),
+    /// Those of certificates, which are read where the attestor is applied: none here cannot be.
+    Certificates(Arc<[CertificateDer<'static>]>),
+}
+
+/// A document, and its keys.
+struct CachedAttestor {
+    attestor: Arc<Attestor>,
+    keys: AttestorKeys,
+}
+
+/// An attestor whose keys are not as they should be.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FailingAttestor {
+    pub(crate) name: Label,
+    pub(crate) cause: String,
+    /// Whether workloads can still join by the keys that it had before.
+    pub(crate) has_cached_keys: bool,
+}
+
+impl CachedAttestor {
+    /// Why its keys are not as they should be, and whether there are some nevertheless.
+    fn failure(&self) -> Option<(String, bool)> {
+        let published = match &self.keys {
+            AttestorKeys::Inline(keys) => return keys.as_ref().err().map(|error| (error.to_string(), false)),
+            AttestorKeys::Published(published) => published,
+            // Amazon's certificates are used for their keys alone
+            AttestorKeys::Certificates(roots) if matches!(self.attestor.platform, Platform::Oci(_)) => {
+                let ended = all_expired(roots, SystemTime::now())?;
+                return Some((format!("the last root in certificateAuthority expired on {ended}"), false));
+            }
+            AttestorKeys::Certificates(_) => return None,
+        };
+        let (state, uri) = (published.current(), published.uri());
+        match &state.last_error {
+            Some(cause) => Some((format!("cannot fetch the keys from {uri}: {cause}"), state.loaded)),
+            None if state.loaded && state.keys.is_empty() => {
+                Some((format!("{uri} has no key that can be used"), false))
+            }
+            None => None,
+        }
+    }
+
+    fn verifier(&self) -> EvidenceVerifier {
+        match (&self.keys, self.attestor.platform.issuer()) {
+            (AttestorKeys::Certificates(certificates), _) => {
+                EvidenceVerifier::Certificates(Arc::clone(certificates))
+            }
+            (AttestorKeys::Inline(keys), Some(issuer)) => {
+                EvidenceVerifier::Tokens(keys.clone().map(|keys| AttestorIssuer::new(issuer, keys)))
+            }
+            (AttestorKeys::Published(published), Some(issuer)) => {
+                let state = published.current();
+                let unfetched_uri = (!state.loaded).then(|| published.uri().clone());
+                EvidenceVerifier::Tokens(Ok(AttestorIssuer {
+                    unfetched_uri,
+                    ..AttestorIssuer::new(issuer, state.keys)
+                }))
+            }
+            // who has keys of an issuer has an issuer
+            (AttestorKeys::Inline(_) | AttestorKeys::Published(_), None) => {
+                EvidenceVerifier::Certificates(Arc::default())
+            }
+        }
+    }
+}
+
+/// The keys in a document.
+pub(super) fn parse_inline_keys(keys: &PublicKeys) -> Result<Arc<Jwks>, JwksError> {
+    Jwks::parse(&keys.as_value().to_string()).map(Arc::new)
+}
+
+/// What is remembered.
+pub(crate) struct AttestorCache {
+    publishers: JwksClient,
+    attestors: Mutex<BTreeMap<Label, CachedAttestor>>,
+    /// SHA-256 of evidence by which somebody joined, the oldest first.
+    seen: Mutex<VecDeque<[u8; 32]>>,
+}
+
+impl AttestorCache {
+    /// Has keys fetched by `publishers`.
+    pub(crate) fn new(publishers: JwksClient) -> Self {
+        Self { publishers, attestors: Mutex::default(), seen: Mutex::default() }
+    }
+
+    /// Takes note of the attestors in `catalog`: each document is read once, and published keys are fetched before a workload comes.
+    pub(crate) fn sync(&self, catalog: &Catalog) {
+        drop(self.lock_synced(catalog));
+    }
+
+    /// The attestors in `catalog` for a platform.
+    pub(super) fn for_platform(&self, catalog: &Catalog, platform: &str) -> Vec<ActiveAttestor> {
+        let lock_synced = self.lock_synced(catalog);
+        let of_platform =
+            lock_synced.iter().filter(|(_, lock_synced)| lock_synced.attestor.platform.name() == platform);
+        let active = of_platform.map(|(name, lock_synced)| ActiveAttestor {
+            name: name.clone(),
+            attestor: Arc::clone(&lock_synced.attestor),
+            verifier: lock_synced.verifier(),
+        });
+        active.collect()
+    }
+
+    /// The attestors in `catalog` that lack keys, or cannot follow the rotation of theirs.
+    pub(crate) fn failing(&self, catalog: &Catalog) -> Vec<FailingAttestor> {
+        let lock_synced = self.lock_synced(catalog);
+        let failing = lock_synced.iter().filter_map(|(name, lock_synced)| {
+            let (cause, has_cached_keys) = lock_synced.failure()?;
+            Some(FailingAttestor { name: name.clone(), cause, has_cached_keys })
+        });
+        failing.collect()
+    }
+
+    /// Has the keys fetched again that `issuer` publishes, as soon as it may be asked; whether there may be others now.
+    pub(super) async fn refresh_keys(&self, issuer: &str) -> bool {
+        let renewals: Vec<_> = lock(&self.attestors)
+            .values()
+            .filter(|lock_synced| {
+                lock_synced
+                    .attestor
+                    .platform
+                    .issuer()
+                    .is_some_and(|lock_synced| lock_synced.issuer.as_str() == issuer)
+            })
+            .filter_map(|lock_synced| match &lock_synced.keys {
+                AttestorKeys::Published(published) => Some(published.refresh(&published.current())),
+                AttestorKeys::Inline(_) | AttestorKeys::Certificates(_) => None,
+            })
+            .collect();
+        join_all(renewals).await.contains(&true)
+    }
+
+    fn lock_synced(&self, catalog: &Catalog) -> MutexGuard<'_, BTreeMap<Label, CachedAttestor>> {
+        let mut lock_synced = lock(&self.attestors);
+        let same = lock_synced.len() == catalog.attestors_after(None).count()
+            && catalog.attestors_after(None).all(|(name, attestor)| {
+                lock_synced.get(name).is_some_and(|lock_synced| lock_synced.attestor == *attestor)
+            });
+        if same {
+            return lock_synced;
+        }
+        // several attestors may be for one issuer, which is asked once
+        let sources =
+            std::mem::take(&mut *lock_synced).into_values().filter_map(|lock_synced| match lock_synced {
+                CachedAttestor { attestor, keys: AttestorKeys::Published(published) } => {
+                    Some((source(&attestor)?.clone(), published))
+                }
+                CachedAttestor { keys: AttestorKeys::Inline(_) | AttestorKeys::Certificates(_), .. } => None,
+            });
+        let mut sources: BTreeMap<KeySource, Arc<JwksSubscription>> = sources.collect();
+        for (name, attestor) in catalog.attestors_after(None) {
+            let keys = match keys_of(&attestor.platform) {
+                AttestorKeySource::Certificates(pem) => AttestorKeys::Certificates(parse_certificates(pem)),
+                AttestorKeySource::Issuer(PlatformKeys::Inline(keys)) => {
+                    AttestorKeys::Inline(parse_inline_keys(keys))
+                }
+                AttestorKeySource::Issuer(PlatformKeys::Published(source)) => {
+                    let sync = || self.publishers.subscribe(source.clone(), &JwksGeneration::default());
+                    AttestorKeys::Published(Arc::clone(sources.entry(source.clone()).or_insert_with(sync)))
+                }
+            };
+            lock_synced.insert(name.clone(), CachedAttestor { attestor: attestor.clone(), keys });
+        }
+        lock_synced
+    }
+
+    /// Whether somebody joined by `evidence`.
+    pub(super) fn has_seen(&self, evidence: &str) -> bool {
+        lock(&self.seen).contains(&evidence_hash(evidence))
+    }
+
+    /// Somebody joined by `evidence`.
+    pub(super) fn mark_seen(&self, evidence: &str) {
+        let (mut seen, hash) = (lock(&self.seen), evidence_hash(evidence));
+        if seen.contains(&hash) {
+            return;
+        }
+        if seen.len() >= MAX_SEEN {
+            seen.pop_front();
+        }
+        seen.push_back(hash);
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn evidence_hash(evidence: &str) -> [u8; 32] {
+    Sha256::digest(evidence).into()
+}
+
+/// Where the keys of `attestor` are published, if they are.
+fn source(attestor: &Attestor) -> Option<&KeySource> {
+    match &attestor.platform.issuer()?.keys {
+        PlatformKeys::Published(source) => Some(source),
+        PlatformKeys::Inline(_) => None,
+    }
+}
+
+/// Where the document of an attestor has the keys.
+enum AttestorKeySource<'a> {
+    Issuer(&'a PlatformKeys),
+    Certificates(&'a PemCertificates),
+}
+
+fn keys_of(platform: &Platform) -> AttestorKeySource<'_> {
+    match platform {
+        Platform::Kubernetes(issuer) | Platform::Gcp(issuer) | Platform::Azure(issuer) => {
+            AttestorKeySource::Issuer(&issuer.keys)
+        }
+        Platform::Oci(identities) => AttestorKeySource::Certificates(&identities.certificate_authority),
+        Platform::Aws(documents) => AttestorKeySource::Certificates(&documents.certificates),
+    }
+}
+
+fn parse_certificates(pem: &PemCertificates) -> Arc<[CertificateDer<'static>]> {
+    causeway_jwks::parse_certificates(pem.as_str().as_bytes()).unwrap_or_default().into()
+}

@@ -1,0 +1,48 @@
+//! Oracle Cloud Infrastructure: an instance has a certificate and its key, both replaced several
+//! times a day.
+
+use super::CloudInstance;
+use causeway_identity::{CertificateDer, verify_instance};
+use causeway_wire::evidence::SignedEvidence;
+use std::time::{Duration, SystemTime};
+
+/// The instance whose certificate is shown, and whose key signed `challenge`.
+pub(super) fn identify(
+    roots: &[CertificateDer<'_>],
+    evidence: &str,
+    challenge: &[u8],
+    now: u64,
+) -> Result<CloudInstance, (&'static str, String)> {
+    let SignedEvidence { text, signature } =
+        evidence.parse().map_err(|error| ("bad-evidence", format!("the instance identity: {error}")))?;
+    let now = SystemTime::UNIX_EPOCH + Duration::from_secs(now);
+    let certificate = verify_instance(&text, roots, (challenge, &signature), now).map_err(|error| {
+        let fix = match error.reason() {
+            "other-issuer" => {
+                "; if the instance is of your tenancy, add the roots of its region to certificateAuthority"
+            }
+            "expired" | "not-yet-valid" => "; look at the clocks of the instance and of this gateway",
+            _ => "",
+        };
+        (error.reason(), format!("the instance identity: {error}{fix}"))
+    })?;
+    let unit = |name: &str| {
+        let mut values = certificate.units.iter().filter_map(|unit| unit.strip_prefix(name));
+        match (values.next(), values.next()) {
+            (Some(value), None) => Ok(value.to_owned()),
+            _ => Err(("no-instance", format!("the certificate must have one organizational unit {name}..."))),
+        }
+    };
+    let kind = unit("opc-certtype:")?;
+    if kind != "instance" {
+        let kind: String = kind.chars().take(64).collect();
+        return Err(("no-instance", format!("the certificate is of the type {kind:?}, not of an instance")));
+    }
+    let id = unit("opc-instance:")?;
+    let terms = vec![
+        ("tenancy", unit("opc-tenant:")?),
+        ("compartment", unit("opc-compartment:")?),
+        ("instance", id.clone()),
+    ];
+    CloudInstance::new("oci", &id, terms, certificate.not_before)
+}

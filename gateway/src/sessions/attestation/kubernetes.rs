@@ -1,0 +1,255 @@
+//! Service-account tokens of Kubernetes, verified by the keys that the attestors' documents have or name the place of.
+
+use super::cache::{ActiveAttestor, AttestorIssuer, EvidenceVerifier, LoadedIssuer};
+use super::{AttestationMethod, first_allowed, latest_catalog, record_admission};
+use crate::sessions::issuance::{IssueRejection, registry_rejection};
+use crate::state::GatewayState;
+use causeway_catalog::{AdmitWorkload, Catalog};
+use causeway_identity::SVID_TTL;
+use causeway_jwt::{JwksError, JwtError, VerifiedJwt};
+use causeway_model::{ClusterName, JwksUri, Label, ServiceName, SpiffeId, TrustDomain, WorkloadId};
+use causeway_transport::Connection;
+use causeway_wire::control::Attest;
+use serde_json::Value;
+
+/// How old a token may be, in seconds: half an hour more than a day, after which the kubelet replaces one, however long it is valid. A
+/// revocation is remembered for longer, so no token from before it ever counts again.
+const MAX_TOKEN_AGE_SECS: u64 = SVID_TTL.as_secs() + 30 * 60;
+
+/// A request to join with such a token.
+pub(in crate::sessions) struct KubernetesAttestation<'a>(pub(in crate::sessions) &'a Attest);
+
+impl AttestationMethod for KubernetesAttestation<'_> {
+    type Attested = AdmitWorkload;
+
+    fn name(&self) -> String {
+        "a service-account token of Kubernetes".to_owned()
+    }
+
+    async fn attest(&self, state: &GatewayState, _: &Connection) -> Result<AdmitWorkload, IssueRejection> {
+        // an attestor or its new key may be a moment old, and one that was removed a moment ago lets nobody in: the leader knows
+        let (catalog, leaderless) = latest_catalog(state).await?;
+        let (own, now) = (state.node.cluster(), causeway_runtime::clock::unix_now());
+        let issuers = || issuers(state.attestors.for_platform(&catalog, Attest::KUBERNETES));
+        let judge = || verify((&own.name, &issuers()), &self.0.evidence.0, now);
+        let mut result = judge();
+        if let Err(refused) = &result
+            && let Some(issuer) = refused.issuer_to_refresh(&catalog)
+            && state.attestors.refresh_keys(issuer).await
+        {
+            result = judge();
+        }
+        let allowed = result.map_err(|refused| (refused.reason().to_owned(), refused.to_string())).and_then(
+            |accounts| {
+                let admission =
+                    |account: AttestedAccount| account.into_admission(&own.trust_domain, &self.0.services);
+                first_allowed(&catalog, accounts.into_iter().map(admission))
+            },
+        );
+        match leaderless {
+            Some(error) => allowed.map_err(|_| registry_rejection(&error)),
+            None => allowed,
+        }
+    }
+
+    async fn admit(
+        &self,
+        state: &GatewayState,
+        admit: AdmitWorkload,
+        _: WorkloadId,
+    ) -> Result<SpiffeId, IssueRejection> {
+        let by = admit.identity.to_string();
+        record_admission(state, admit, &by, &self.0.evidence.0).await
+    }
+}
+
+/// Who signs the tokens of each of `attestors`.
+fn issuers(attestors: Vec<ActiveAttestor>) -> Vec<(Label, LoadedIssuer)> {
+    let issuer = |active: ActiveAttestor| match active.verifier {
+        EvidenceVerifier::Tokens(loaded) => Some((active.name, loaded)),
+        EvidenceVerifier::Certificates(_) => None,
+    };
+    attestors.into_iter().filter_map(issuer).collect()
+}
+
+/// What a token says.
+#[derive(Debug, PartialEq, Eq)]
+struct AttestedAccount {
+    /// Who believes it.
+    attestor: Label,
+    namespace: Label,
+    name: Label,
+    /// Seconds since 1970.
+    issued_at: u64,
+}
+
+impl AttestedAccount {
+    fn into_admission(self, own: &TrustDomain, services: &[ServiceName]) -> AdmitWorkload {
+        let identity = SpiffeId::workload(own, &self.namespace, &self.name);
+        AdmitWorkload {
+            attestor: self.attestor,
+            identity,
+            services: services.to_vec(),
+            issued_at: self.issued_at,
+        }
+    }
+}
+
+/// Why a token proves nothing.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum ServiceAccountError {
+    #[error(
+        "cluster {0} has no attestor with spec.kubernetes: apply a document of the kind Attestor (causeway explain attestor), or make a \
+         token with causeway token create"
+    )]
+    NoAttestor(ClusterName),
+    #[error(
+        "the service-account token is of the issuer {found:?}, and cluster {cluster} has attestors for {known} only: apply one for this \
+         issuer (causeway explain attestor)"
+    )]
+    OtherIssuer { found: String, cluster: ClusterName, known: String },
+    #[error("attestor {attestor}: {error}; {fix}")]
+    Token { attestor: Label, error: JwtError, fix: &'static str },
+    #[error("attestor {attestor} lets nobody join: {error}; correct its document")]
+    Keys { attestor: Label, error: JwksError },
+    #[error(
+        "attestor {attestor}: this gateway has not fetched the keys of the issuer from {uri} yet; `causeway check` says why"
+    )]
+    KeysNotFetched { attestor: Label, uri: JwksUri },
+    #[error(
+        "the token is about {0:?}, which is no service account of Kubernetes: mount a serviceAccountToken"
+    )]
+    NoAccount(String),
+    #[error(
+        "the service account {0:?} has a name that no identity can have: use one of at most 63 lower-case letters, digits and hyphens"
+    )]
+    Name(String),
+    #[error(
+        "the service-account token was issued {0} seconds ago, and may be {MAX_TOKEN_AGE_SECS} seconds old: mount it as a projected volume, in which \
+         the kubelet replaces it"
+    )]
+    TooOld(u64),
+}
+
+impl ServiceAccountError {
+    /// The issuer that may have signed the token with a key that it has published since its keys were fetched.
+    fn issuer_to_refresh<'a>(&self, catalog: &'a Catalog) -> Option<&'a str> {
+        let (Self::Token { attestor, error: JwtError::UnknownKey { .. }, .. }
+        | Self::KeysNotFetched { attestor, .. }) = self
+        else {
+            return None;
+        };
+        Some(catalog.attestor(attestor)?.platform.issuer()?.issuer.as_str())
+    }
+
+    fn reason(&self) -> &'static str {
+        match self {
+            Self::NoAttestor(_) => "no-attestor",
+            Self::OtherIssuer { .. } => "other-issuer",
+            Self::Token { error, .. } => error.reason(),
+            Self::Keys { error, .. } => error.reason(),
+            Self::KeysNotFetched { .. } => "no-issuer-keys",
+            Self::NoAccount(_) => "no-service-account",
+            Self::Name(_) => "invalid-value",
+            Self::TooOld(_) => "token-too-old",
+        }
+    }
+}
+
+/// What to do about a token that an attestor for its issuer refuses.
+fn fix(error: &JwtError) -> &'static str {
+    match error {
+        JwtError::WrongAudience { .. } => {
+            "the audience of the pod's serviceAccountToken volume and that of the attestor must be the same"
+        }
+        JwtError::UnknownKey { .. } | JwtError::BadSignature | JwtError::WrongAlgorithm { .. } => {
+            "if it is of the right Kubernetes cluster, write what `kubectl get --raw /openid/v1/jwks` says now into the attestor, or \
+             give jwksUri in place of jwks: then new keys are found"
+        }
+        JwtError::Expired { .. } => {
+            "the kubelet replaces the token of a serviceAccountToken volume in time: mount that, not a copy, and look at the clocks"
+        }
+        JwtError::NotYetValid { .. } => "or wait for that long",
+        _ => "mount a serviceAccountToken volume, whose tokens are for an audience and expire",
+    }
+}
+
+/// Whose `token` is, by the word of each of `issuers` that knows it: several attestors may be for one, and let others in.
+fn verify(
+    (cluster, issuers): (&ClusterName, &[(Label, LoadedIssuer)]),
+    token: &str,
+    now: u64,
+) -> Result<Vec<AttestedAccount>, ServiceAccountError> {
+    let (mut accounts, mut refused) = (Vec::new(), ServiceAccountError::NoAttestor(cluster.clone()));
+    for (attestor, loaded) in issuers {
+        let attestor = attestor.clone();
+        let next = match loaded {
+            Ok(AttestorIssuer { issuer, unfetched_uri }) => match issuer.verify(token, now) {
+                Ok(verified) => {
+                    accounts.push(account(attestor, &verified, now)?);
+                    continue;
+                }
+                Err(JwtError::WrongIssuer { found, expected }) => ServiceAccountError::OtherIssuer {
+                    found,
+                    cluster: cluster.clone(),
+                    known: format!("{expected:?}"),
+                },
+                Err(JwtError::UnknownKey { .. }) if let Some(uri) = unfetched_uri => {
+                    ServiceAccountError::KeysNotFetched { attestor, uri: uri.clone() }
+                }
+                Err(error) => ServiceAccountError::Token { attestor, fix: fix(&error), error },
+            },
+            Err(error) => ServiceAccountError::Keys { attestor, error: error.clone() },
+        };
+        refused = refused.most_specific(next);
+    }
+    if accounts.is_empty() { Err(refused) } else { Ok(accounts) }
+}
+
+impl ServiceAccountError {
+    /// Which of two to tell. Several Kubernetes clusters may call themselves the same, and only one of them knows the key.
+    fn most_specific(self, next: Self) -> Self {
+        match (self, next) {
+            (Self::OtherIssuer { found, cluster, known }, Self::OtherIssuer { known: more, .. }) => {
+                Self::OtherIssuer { found, cluster, known: format!("{known}, {more}") }
+            }
+            (first, next) if next.rank() > first.rank() => next,
+            (first, _) => first,
+        }
+    }
+
+    /// How near the token came.
+    fn rank(&self) -> u8 {
+        match self {
+            Self::NoAttestor(_) => 0,
+            Self::Keys { .. } => 1,
+            Self::OtherIssuer { .. } => 2,
+            Self::Token { error: JwtError::UnknownKey { .. } | JwtError::BadSignature, .. }
+            | Self::KeysNotFetched { .. } => 3,
+            _ => 4,
+        }
+    }
+}
+
+/// The service account that a token is about: `sub`, with which the claims of `kubernetes.io` must agree.
+fn account(attestor: Label, token: &VerifiedJwt, now: u64) -> Result<AttestedAccount, ServiceAccountError> {
+    let subject = token.subject.as_deref().unwrap_or_default();
+    let none = || ServiceAccountError::NoAccount(subject.chars().take(128).collect());
+    let claims = token.claims.get("kubernetes.io").ok_or_else(none)?;
+    let text = |path: &str| claims.pointer(path).and_then(Value::as_str).ok_or_else(none);
+    let (namespace, name) = (text("/namespace")?, text("/serviceaccount/name")?);
+    if subject != format!("system:serviceaccount:{namespace}:{name}") {
+        return Err(none());
+    }
+    let label =
+        |text: &str| text.parse().map_err(|_| ServiceAccountError::Name(format!("{namespace}/{name}")));
+    let issued_at = token.claims.get("iat").and_then(Value::as_u64).ok_or_else(none)?;
+    let age = now.saturating_sub(issued_at);
+    if age > MAX_TOKEN_AGE_SECS {
+        return Err(ServiceAccountError::TooOld(age));
+    }
+    Ok(AttestedAccount { attestor, namespace: label(namespace)?, name: label(name)?, issued_at })
+}
+
+#[cfg(test)]
+mod tests;

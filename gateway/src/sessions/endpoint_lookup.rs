@@ -1,0 +1,21 @@
+//! Questions for single endpoints.
+
+use super::sidecar_session::SidecarSession;
+use super::{SidecarSessionError, refusal};
+use causeway_wire::control::{EndpointIs, FindEndpoint};
+
+impl SidecarSession<'_> {
+    pub(super) async fn find_endpoint(
+        &mut self,
+        FindEndpoint { request, service, ip }: FindEndpoint,
+    ) -> Result<(), SidecarSessionError> {
+        match self.state.endpoint_at(&service, ip) {
+            Some(endpoint) => self.out.send(EndpointIs { request, endpoint }).await,
+            None => {
+                let message =
+                    format!("no workload of this cluster serves {service} and has the address {ip}");
+                self.out.send(refusal(request, "endpoint-unknown", message)).await
+            }
+        }
+    }
+}

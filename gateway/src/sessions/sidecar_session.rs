@@ -1,0 +1,375 @@
+//! The session with an attached sidecar.
+
+use super::assignments::SessionAssignment;
+use super::rate_limits::SidecarRateLimits;
+use super::updates::SentState;
+use super::vips::PendingVipRequests;
+use super::{MeteredReader, SidecarSessionError, SidecarWriter, issuance, registration};
+use crate::ca_rotation;
+use crate::instance_watch::WatchedInstances;
+use crate::state::{AttachmentGuard, GatewayState, RootId, SessionMeter, StateChange};
+use causeway_identity::{CertificateDer, PeerTrust};
+use causeway_model::{ClusterId, Locality, ServiceName, SpiffeId, WorkloadId};
+use causeway_presence::WorkloadRow;
+use causeway_transport::Connection;
+use causeway_wire::control::{
+    Draining, InstancesGone, Issued, MAX_INSTANCE, MAX_SERVED, MAX_SUBSCRIPTIONS, MAX_WATCHED, Registered,
+    RenewNow, ToGateway,
+};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::broadcast::error::RecvError;
+
+const LOG_TARGET: &str = "causeway_gateway::control::session";
+
+/// Who is at the other end.
+pub(super) struct AttachedSidecar {
+    pub(super) identity: SpiffeId,
+    pub(super) workload: WorkloadId,
+    pub(super) release: String,
+    /// The version of the control protocol that it knows. One of an older release does not enforce every access policy, and can read no route
+    /// that has it count clients.
+    pub(super) protocol: u16,
+    /// SHA-256 of the keys of its SVIDs, the newest first: of that which it attached with, and of
+    /// those it was issued over this session since; at most one more than
+    /// [`WorkloadRow::MAX_OLDER_KEYS`](causeway_presence::Row::MAX_OLDER_KEYS).
+    pub(super) svid_keys: Vec<[u8; 32]>,
+}
+
+pub(super) struct SidecarSession<'h> {
+    pub(super) state: &'h GatewayState,
+    pub(super) sidecar: AttachedSidecar,
+    pub(super) out: SidecarWriter,
+    pub(super) sent: SentState,
+    limits: SidecarRateLimits,
+    pub(super) subscribed: BTreeSet<ServiceName>,
+    pub(super) serves: BTreeSet<ServiceName>,
+    pub(super) registered: bool,
+    /// Where the sidecar is: as it registered, or where it takes itself to be without saying so.
+    pub(super) locality: Locality,
+    /// Instances of this cluster that the sidecar is connected to.
+    local_instances: WatchedInstances,
+    /// The root that its SVID chains to, as it last said, and the one that it was asked to renew for.
+    root: Option<RootId>,
+    renewal_requested_for: Option<RootId>,
+    pub(super) connection: Connection,
+    attachment: AttachmentGuard,
+    /// Instances of linked clusters that it is connected to.
+    remote_instances: BTreeSet<(ClusterId, WorkloadId)>,
+    pub(super) vips: PendingVipRequests,
+    pub(super) assignment: SessionAssignment,
+}
+
+pub(super) async fn run(
+    state: &GatewayState,
+    connection: &Connection,
+    (sidecar, peer_trust): (AttachedSidecar, Option<PeerTrust>),
+    out: SidecarWriter,
+    reader: &mut MeteredReader,
+) -> Result<(), SidecarSessionError> {
+    let mut changes = state.subscribe();
+    let attachment = state.track_attachment(&sidecar.identity, sidecar.workload, peer_trust)?;
+    let (vips, mut vip_replies) = PendingVipRequests::new();
+    let mut session = SidecarSession {
+        state,
+        sidecar,
+        out,
+        sent: SentState::default(),
+        limits: SidecarRateLimits::new(),
+        subscribed: BTreeSet::new(),
+        serves: BTreeSet::new(),
+        registered: false,
+        locality: state.cluster().locality,
+        local_instances: WatchedInstances::with_uptime(Instant::now(), state.uptime()),
+        root: None,
+        renewal_requested_for: None,
+        connection: connection.clone(),
+        attachment,
+        remote_instances: BTreeSet::new(),
+        vips,
+        assignment: SessionAssignment::default(),
+    };
+    session.send_cluster().await?;
+    let mut tick = tokio::time::interval(Duration::from_millis(500));
+    let draining = state.drain.started();
+    tokio::pin!(draining);
+    let (mut drained, mut drain_sent) = (false, false);
+    loop {
+        reader.record_skipped();
+        let is_draining = state.catalog().is_draining(state.node.id());
+        if is_draining && !std::mem::replace(&mut drain_sent, true) {
+            session.out.send(Draining {}).await?;
+        }
+        drain_sent &= is_draining;
+        let now = Instant::now();
+        let resume = session.limits.resume_at(now);
+        tokio::select! {
+            // what is not read stays with the sidecar: nothing is lost, and the rest of the session goes on
+            message = reader.input.next::<ToGateway>(), if resume.is_none() => match message? {
+                Some(ToGateway::Deregister(_)) => {
+                    state.deregister(session.sidecar.workload);
+                    return Ok(());
+                }
+                Some(message) => session.charge_and_handle(message, &reader.meter).await?,
+                None => return Ok(()),
+            },
+            () = tokio::time::sleep_until(resume.unwrap_or(now).into()), if resume.is_some() => {}
+            change = changes.recv() => match change {
+                Ok(change) => session.handle_change(change).await?,
+                Err(RecvError::Lagged(_)) => session.resync().await?,
+                Err(RecvError::Closed) => return Ok(()),
+            },
+            // the session has a sender of its own, so this never ends
+            Some(reply) = vip_replies.recv() => session.handle_vip_reply(reply).await?,
+            _ = tick.tick() => {
+                session.send_gone_instances().await?;
+                session.retry_assignment().await?;
+            }
+            () = &mut draining, if !drained => {
+                drained = true;
+                session.out.send(Draining {}).await?;
+            }
+            _ = connection.closed() => return Ok(()),
+        }
+    }
+}
+
+impl SidecarSession<'_> {
+    /// Charges for `message` and does what it asks for.
+    async fn charge_and_handle(
+        &mut self,
+        message: ToGateway,
+        meter: &SessionMeter,
+    ) -> Result<(), SidecarSessionError> {
+        let new_subscriptions = match &message {
+            ToGateway::Subscribe(subscribe) => {
+                subscribe.services.iter().filter(|name| !self.subscribed.contains(*name)).count()
+            }
+            _ => 0,
+        };
+        if self.limits.charge(Instant::now(), &message, new_subscriptions) {
+            meter.delayed();
+        }
+        self.handle_message(message).await
+    }
+
+    async fn handle_message(&mut self, message: ToGateway) -> Result<(), SidecarSessionError> {
+        let workload = self.sidecar.workload;
+        self.state.mark_seen(workload);
+        match message {
+            ToGateway::Register(request) => match self.register(&request).await {
+                Ok(()) => {
+                    let advice = registration::advice(self.state, &request);
+                    self.serves = request.services.into_iter().map(|served| served.name).collect();
+                    self.registered = true;
+                    self.sent.retain_services(&self.subscribed, &self.serves);
+                    // whoever learns of the endpoint may call at once
+                    self.send_access_policies().await?;
+                    self.send_served_routes().await?;
+                    self.out.send(Registered { request: request.request }).await?;
+                    for advice in advice {
+                        self.out.send(advice).await?;
+                    }
+                    self.send_exports().await?;
+                    self.set_locality(request.locality).await
+                }
+                Err(refused) => {
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        %workload, identity = %self.sidecar.identity, reason = refused.reason,
+                        "registration refused: {}", refused.message
+                    );
+                    self.out.send(refused).await
+                }
+            },
+            // a sidecar that was cut off for long asks for the keys of today
+            ToGateway::Attach(attach) => match issuance::attach_response(self.state, workload, &attach) {
+                Ok(attached) => self.out.send(attached).await,
+                Err(refused) => self.out.send(refused).await,
+            },
+            ToGateway::Renew(request) => {
+                match issuance::renew(self.state, &self.connection, &self.sidecar.identity, &request).await {
+                    Ok(issued) => {
+                        self.record_renewal(&issued);
+                        self.out.send(issued).await
+                    }
+                    Err(refused) => self.out.send(refused).await,
+                }
+            }
+            ToGateway::ReportHealth(report) => {
+                self.state.set_health(workload, &report.service, report.health);
+                Ok(())
+            }
+            ToGateway::Subscribe(subscribe) => {
+                check_limit("subscriptions", subscribe.services.len(), MAX_SUBSCRIPTIONS)?;
+                self.subscribed = subscribe.services.into_iter().collect();
+                self.sent.retain_services(&self.subscribed, &self.serves);
+                self.send_new_services().await
+            }
+            ToGateway::WatchInstances(watch) => {
+                check_limit("watched instances", watch.instances.len(), MAX_WATCHED)?;
+                let own = self.state.node.cluster().id;
+                let (local_instances, remote_instances): (Vec<_>, Vec<_>) =
+                    watch.instances.into_iter().partition(|(cluster, _)| *cluster == own);
+                let local_instances = local_instances.into_iter().map(|(_, instance)| instance);
+                self.local_instances
+                    .set(Instant::now(), local_instances, |instance| self.state.is_alive(instance));
+                self.remote_instances = remote_instances.into_iter().collect();
+                self.update_demand();
+                self.send_gone_instances().await
+            }
+            ToGateway::Trust(report) => {
+                let root = report.root;
+                self.state.record_trust_report(workload, report);
+                self.root = Some(root);
+                self.request_renewal().await
+            }
+            ToGateway::DryRuns(report) => {
+                let (catalog, identity) = (self.state.catalog(), &self.sidecar.identity);
+                let serves = |service: &ServiceName| catalog.may_serve(identity, service).is_ok();
+                self.state.soft().dry_runs.handle_report(Instant::now(), &catalog, serves, report);
+                Ok(())
+            }
+            ToGateway::Exposed(exposed) => {
+                check_limit("exposed services", exposed.services.len(), MAX_SERVED)?;
+                let (catalog, identity) = (self.state.catalog(), &self.sidecar.identity);
+                let mut services = exposed.services;
+                services.retain(|service| catalog.may_serve(identity, service).is_ok());
+                self.state.soft().exposed.set(workload, services);
+                Ok(())
+            }
+            ToGateway::RunsAs(runs) => {
+                check_limit("bytes in the name of an instance", runs.instance.len(), MAX_INSTANCE)?;
+                self.assignment = SessionAssignment::new(runs.instance);
+                self.send_assignment().await
+            }
+            ToGateway::AskVip(ask) => self.handle_vip_request(ask).await,
+            ToGateway::FindVip(find) => self.find_vip(find).await,
+            ToGateway::FindEndpoint(find) => self.find_endpoint(find).await,
+            ToGateway::Hello(_) | ToGateway::Join(_) | ToGateway::Attest(_) | ToGateway::Deregister(_) => {
+                Err(SidecarSessionError::Protocol(
+                    "an attached sidecar may not say hello or join again".into(),
+                ))
+            }
+        }
+    }
+
+    /// The sidecar says where it is: other endpoints may be near than before.
+    async fn set_locality(&mut self, locality: Option<Locality>) -> Result<(), SidecarSessionError> {
+        let locality = locality.unwrap_or_else(|| self.state.cluster().locality);
+        if std::mem::replace(&mut self.locality, locality) == self.locality {
+            return Ok(());
+        }
+        self.send_services().await
+    }
+
+    /// What was issued counts as the sidecar's, whether or not it arrives: who revokes the workload means that, too.
+    fn record_renewal(&mut self, issued: &Issued) {
+        let chain: Vec<CertificateDer<'_>> =
+            issued.chain.iter().map(|der| CertificateDer::from(der.as_slice())).collect();
+        match self.state.node.bundles().peer_trust(&chain) {
+            Ok(peer_trust) => {
+                let key = *peer_trust.key();
+                self.sidecar.svid_keys.insert(0, key);
+                self.sidecar.svid_keys.truncate(1 + WorkloadRow::MAX_OLDER_KEYS);
+                self.state.record_renewal(self.sidecar.workload, key);
+                self.attachment.record_renewal(peer_trust);
+            }
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, %error, "an SVID that was just issued is not good here")
+            }
+        }
+    }
+
+    async fn handle_change(&mut self, change: StateChange) -> Result<(), SidecarSessionError> {
+        match change {
+            StateChange::Catalog => {
+                self.send_cluster().await?;
+                self.request_renewal().await?;
+                // a service is closed before it is exported
+                self.send_access_policies().await?;
+                self.send_served_routes().await?;
+                self.send_exports().await?;
+                self.send_services().await
+            }
+            StateChange::Service(name) if self.subscribed.contains(&name) => {
+                self.send_service(&name).await?;
+                self.update_demand();
+                Ok(())
+            }
+            StateChange::WorkloadGone(workload) => {
+                self.local_instances.handle_gone(workload);
+                self.send_gone_instances().await
+            }
+            StateChange::PeerWorkloadGone(cluster, workload)
+                if self.remote_instances.remove(&(cluster, workload)) =>
+            {
+                self.out.send(InstancesGone { instances: vec![(cluster, workload)] }).await
+            }
+            StateChange::Assignments(instances) => {
+                let is_affected =
+                    |own: &Arc<str>| instances.as_ref().is_none_or(|instances| instances.contains(&**own));
+                match self.assignment.instance.as_ref().is_some_and(is_affected) {
+                    true => self.send_assignment().await,
+                    false => Ok(()),
+                }
+            }
+            StateChange::PeerWorkloadGone(..) => Ok(()),
+            StateChange::Service(_) | StateChange::Demand(_) | StateChange::Descriptions => Ok(()),
+        }
+    }
+
+    /// After changes were missed: everything is looked at anew.
+    async fn resync(&mut self) -> Result<(), SidecarSessionError> {
+        self.send_cluster().await?;
+        self.request_renewal().await?;
+        self.send_access_policies().await?;
+        self.send_served_routes().await?;
+        self.send_exports().await?;
+        self.send_services().await?;
+        self.send_assignment().await?;
+        self.local_instances.check(Instant::now(), |instance| self.state.is_alive(instance));
+        self.update_demand();
+        self.send_gone_instances().await
+    }
+
+    /// Asks for a renewal when the cluster signs with another root than that of the sidecar's SVID.
+    async fn request_renewal(&mut self) -> Result<(), SidecarSessionError> {
+        let Some(root) = self.root.and_then(|root| ca_rotation::renewal_root(&self.state.catalog(), root))
+        else {
+            return Ok(());
+        };
+        if self.renewal_requested_for.replace(root) == Some(root) {
+            return Ok(());
+        }
+        let within = ca_rotation::renewal_spread(self.state.soft().attached.len());
+        self.out
+            .send(RenewNow { root, within_ms: u32::try_from(within.as_millis()).unwrap_or(u32::MAX) })
+            .await
+    }
+
+    /// Instances of this cluster that are gone, of those the sidecar is connected to.
+    async fn send_gone_instances(&mut self) -> Result<(), SidecarSessionError> {
+        self.local_instances.handle_timeout(Instant::now(), |instance| self.state.is_alive(instance));
+        let Some(gone) = self.local_instances.take_gone() else { return Ok(()) };
+        let own = self.state.node.cluster().id;
+        let instances = gone.into_iter().map(|instance| (own, instance)).collect();
+        self.out.send(InstancesGone { instances }).await
+    }
+
+    /// What this sidecar wants of linked clusters: endpoints of the services it uses, and word of the instances it talks to.
+    pub(super) fn update_demand(&self) {
+        let uses = self.sent.handles().collect();
+        let instances = self.remote_instances.iter().copied().collect();
+        self.state.set_demand(self.sidecar.workload, uses, instances);
+    }
+}
+
+fn check_limit(what: &str, count: usize, limit: usize) -> Result<(), SidecarSessionError> {
+    if count <= limit {
+        Ok(())
+    } else {
+        Err(SidecarSessionError::Protocol(format!("{count} {what}: at most {limit} are possible")))
+    }
+}

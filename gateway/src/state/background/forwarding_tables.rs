@@ -1,0 +1,264 @@
+//! The forwarder's tables as the catalog and presence say.
+//!
+//! Workloads and services follow the events of presence, one by one; the catalog brings the rest. Both are written while the soft
+//! state is held, so what is written last is what was read last.
+
+use super::resolver::{GatewayNameCache, GatewayReachability, RESOLVE_INTERVAL};
+use crate::state::GatewayState;
+use crate::state::views::allows;
+use causeway_catalog::{Catalog, CatalogEvent, EventReplay, ExportRecord};
+use causeway_forwarder::{
+    ForwarderInputs, LinkRoute, LinkRouteMap, ServiceTargetMap, ServiceTargets, SiblingAddrs,
+};
+use causeway_model::{
+    ClusterId, GatewayFacts, Health, NodeId, Revision, ServiceHandle, ServiceName, WorkloadId,
+};
+use causeway_presence::{PresenceEvent, PresenceTracker, WorkloadRow};
+use rustc_hash::{FxHashMap, FxHashSet};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Changes of the catalog within this time are made together.
+const UPDATE_DEBOUNCE: Duration = Duration::from_millis(5);
+/// The most addresses that a gateway advertises and is probed at.
+const MAX_ADDRESSES: usize = 8;
+/// How often it is looked whether a gateway with a name has fallen silent.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The gateways that answer, those of linked clusters and of this one, and where.
+type ResponsiveGateways = FxHashMap<(Option<ClusterId>, NodeId), SocketAddr>;
+
+/// Follows the catalog.
+pub(super) async fn run(state: GatewayState) {
+    let stop = state.tasks.token();
+    let resolver = GatewayNameCache::default();
+    let (mut published, mut exports) = (None, PublishedExports::default());
+    loop {
+        let catalog = state.catalog();
+        let known = (catalog.revision(), gateway_routes(&state, &catalog, &resolver));
+        if published.as_ref() != Some(&known) {
+            publish(&state, &catalog, known.1.clone(), &mut exports);
+            published = Some(known);
+        }
+        let interval = if resolver.is_empty() { RESOLVE_INTERVAL } else { POLL_INTERVAL };
+        tokio::select! {
+            () = state.tables_work.notified() => tokio::time::sleep(UPDATE_DEBOUNCE).await,
+            () = tokio::time::sleep(interval) => {}
+            () = stop.cancelled() => return,
+        }
+    }
+}
+
+/// Follows what presence tells. The caller holds the soft state.
+pub(super) fn apply_presence_events(
+    state: &GatewayState,
+    presence: &PresenceTracker,
+    events: &[PresenceEvent],
+) {
+    if !events.is_empty() {
+        let catalog = state.catalog();
+        let scope_of =
+            |service: &ServiceName| catalog.export_of(service).map(|export| export_scope(&catalog, export));
+        state.forwarder.update(|inputs| write(inputs, presence, scope_of, events));
+    }
+}
+
+/// A service's handle, and the clusters it is exported to.
+type ExportScope = (ServiceHandle, FxHashSet<ClusterId>);
+
+fn export_scope(catalog: &Catalog, export: &ExportRecord) -> ExportScope {
+    let allowed = catalog.links().filter(|link| allows(&export.to, &link.peer.name));
+    (export.handle, allowed.map(|link| link.peer.id).collect())
+}
+
+/// Writes what presence says now of everything that the events name, so neither their order nor their number matters.
+fn write(
+    inputs: &mut ForwarderInputs,
+    presence: &PresenceTracker,
+    offer: impl Fn(&ServiceName) -> Option<ExportScope>,
+    events: &[PresenceEvent],
+) {
+    for event in events {
+        match event {
+            PresenceEvent::Up(workload)
+            | PresenceEvent::Changed(workload)
+            | PresenceEvent::Gone(workload) => {
+                if presence.is_alive(*workload) {
+                    inputs.set_workload(*workload, alternate_gateway(presence, *workload));
+                } else {
+                    inputs.remove_workload(*workload);
+                }
+            }
+            PresenceEvent::ServiceChanged(service) => {
+                if let Some((handle, exported_to)) = offer(service) {
+                    inputs.set_service(handle, service_route(presence, service, exported_to));
+                }
+            }
+        }
+    }
+}
+
+/// The other gateway through which a workload is reached, if any: also where this one reaches it, whose way may fail.
+fn alternate_gateway(presence: &PresenceTracker, workload: WorkloadId) -> Option<NodeId> {
+    presence.other_gateway_of(workload)
+}
+
+fn workloads(presence: &PresenceTracker) -> impl Iterator<Item = (WorkloadId, Option<NodeId>)> {
+    presence.workloads().map(|view| (view.row.workload, alternate_gateway(presence, view.row.workload)))
+}
+
+fn services(catalog: &Catalog, presence: &PresenceTracker) -> ServiceTargetMap {
+    let route = |export: &ExportRecord| {
+        let (handle, exported_to) = export_scope(catalog, export);
+        (handle, Arc::new(service_route(presence, &export.service, exported_to)))
+    };
+    catalog.exports().map(route).collect()
+}
+
+fn service_route(
+    presence: &PresenceTracker,
+    service: &ServiceName,
+    exported_to: FxHashSet<ClusterId>,
+) -> ServiceTargets {
+    let healthy =
+        |row: &&Arc<WorkloadRow>| row.service(service).is_some_and(|served| served.health == Health::Healthy);
+    let endpoints = presence.endpoints(service).filter(healthy).map(|row| row.workload).collect();
+    ServiceTargets { endpoints, exported_to }
+}
+
+fn gateway_routes(
+    gateway_state: &GatewayState,
+    catalog: &Catalog,
+    resolver: &GatewayNameCache,
+) -> (LinkRouteMap, SiblingAddrs) {
+    let (mut links, mut siblings) = (LinkRouteMap::default(), SiblingAddrs::default());
+    let paths = gateway_state.forwarder.paths().into_iter().filter(|path| path.ports_alive > 0);
+    let responsive: ResponsiveGateways = paths.map(|path| ((path.cluster, path.node), path.addr)).collect();
+    let state = |gateway| {
+        if responsive.contains_key(&gateway) {
+            GatewayReachability::Responsive
+        } else {
+            GatewayReachability::Unresponsive
+        }
+    };
+    for link in catalog.links() {
+        let cluster = link.peer.id;
+        let addrs = |gateway: &GatewayFacts| {
+            let (node, key) = (gateway.node, (Some(cluster), gateway.node));
+            let addrs = resolver.lookup_all(gateway_state, &gateway.link_addrs, state(key));
+            let others = gateway_state.last_remote_addr(key).into_iter().chain(responsive.get(&key).copied());
+            probe_addrs(addrs, others).into_iter().map(move |addr| (node, addr))
+        };
+        let gateways = link.gateways.values().flat_map(addrs).collect();
+        let nodes = link.gateways.keys().copied().collect();
+        links.insert(cluster, LinkRoute { key: link.key.0, gateways, nodes });
+    }
+    for gateway in gateway_state.gateways().iter().filter(|gateway| gateway.node != gateway_state.node.id()) {
+        let key = (None, gateway.node);
+        let addrs = resolver.lookup_all(gateway_state, &gateway.cluster_addrs, state(key));
+        let others = gateway_state.last_remote_addr(key).into_iter().chain(responsive.get(&key).copied());
+        siblings.insert(gateway.node, probe_addrs(addrs, others));
+    }
+    (links, siblings)
+}
+
+/// The addresses at which a gateway is probed, each once: the first of those that it advertises, and all `others`. One that answers is among
+/// them, so that it is used until the gateway answers at a new one.
+fn probe_addrs(advertised: Vec<SocketAddr>, others: impl IntoIterator<Item = SocketAddr>) -> Vec<SocketAddr> {
+    let mut seen = FxHashSet::default();
+    let mut addrs: Vec<SocketAddr> =
+        advertised.into_iter().filter(|addr| seen.insert(*addr)).take(MAX_ADDRESSES).collect();
+    for other in others {
+        if !addrs.contains(&other) {
+            addrs.push(other);
+        }
+    }
+    addrs
+}
+
+/// The exports that were written last.
+#[derive(Debug, Default)]
+struct PublishedExports {
+    /// The revision that they are of.
+    at: Option<Revision>,
+    handles: FxHashMap<ServiceName, ServiceHandle>,
+}
+
+impl PublishedExports {
+    /// Writes what changed since the last time: of what the registry names, or of all if links changed, too.
+    fn write(
+        &mut self,
+        state: &GatewayState,
+        catalog: &Catalog,
+        presence: &PresenceTracker,
+        inputs: &mut ForwarderInputs,
+    ) {
+        let events = match self.at.replace(catalog.revision()) {
+            Some(at) if at == catalog.revision() => return,
+            Some(at) => state.registry.events_since(at),
+            None => EventReplay::Snapshot,
+        };
+        let Some(changed) = changed_services(events) else {
+            self.handles = catalog.exports().map(|export| (export.service.clone(), export.handle)).collect();
+            return inputs.replace_services(services(catalog, presence));
+        };
+        for name in changed {
+            let export = catalog.export_of(&name);
+            let old = match export {
+                Some(export) => self.handles.insert(name.clone(), export.handle),
+                None => self.handles.remove(&name),
+            };
+            if let Some(old) = old.filter(|old| export.is_none_or(|export| export.handle != *old)) {
+                inputs.remove_service(old);
+            }
+            if let Some((handle, exported_to)) = export.map(|export| export_scope(catalog, export)) {
+                inputs.set_service(handle, service_route(presence, &name, exported_to));
+            }
+        }
+    }
+}
+
+/// The services that `events` name; nothing if any service may have changed.
+fn changed_services(events: EventReplay) -> Option<BTreeSet<ServiceName>> {
+    let EventReplay::Deltas(events) = events else { return None };
+    let mut services = BTreeSet::new();
+    for (_, event) in events {
+        match event {
+            CatalogEvent::ServiceChanged(name)
+            | CatalogEvent::ServiceRemoved(name)
+            | CatalogEvent::ExportChanged(name) => {
+                services.insert(name);
+            }
+            CatalogEvent::LinkChanged(_) | CatalogEvent::LinkRemoved(_) => return None,
+            _ => {}
+        }
+    }
+    Some(services)
+}
+
+/// Writes what the catalog says. Workloads are looked at only when the keys are others: their tags are made with them.
+fn publish(
+    state: &GatewayState,
+    catalog: &Catalog,
+    (links, siblings): (LinkRouteMap, SiblingAddrs),
+    exports: &mut PublishedExports,
+) {
+    let keys = state.cid_keys(catalog);
+    let probe_keys =
+        catalog.cluster().map(|c| c.probe_keys.iter().map(|(&epoch, key)| (epoch, key.0)).collect());
+    let soft = state.soft();
+    state.forwarder.update(|inputs| {
+        if inputs.set_keys(keys) {
+            inputs.replace_workloads(workloads(&soft.presence));
+        }
+        exports.write(state, catalog, &soft.presence, inputs);
+        inputs.set_gateways(links, siblings);
+        inputs.probe_keys = probe_keys.unwrap_or_default();
+        inputs.populated = catalog.cluster().is_some();
+    });
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,174 @@
+//! What names of other gateways resolve to.
+//!
+//! Nobody waits for an answer: a name that is not known, or not lately, is asked for in a task of its own, and the tables are made
+//! again when it has another answer. A name keeps its last answer when nobody knows it.
+
+use crate::state::GatewayState;
+use causeway_model::HostPort;
+use rustc_hash::FxHashMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+const LOG_TARGET: &str = "causeway_gateway::hub::drive::names";
+
+/// How long a name server has to answer.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most names that are kept.
+const MAX_NAMES: usize = 16_384;
+/// How often the name of a gateway that answers is resolved anew.
+pub(super) const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
+/// How often that of a gateway that has fallen silent is, at first and after a while: it may come back at another address.
+const UNRESPONSIVE_BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(4));
+
+/// Whether a gateway answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum GatewayReachability {
+    Responsive,
+    Unresponsive,
+}
+
+/// The names and their addresses; clones share them.
+#[derive(Clone, Default)]
+pub(super) struct GatewayNameCache(Arc<Mutex<FxHashMap<String, CachedGatewayName>>>);
+
+#[derive(Default)]
+struct CachedGatewayName {
+    addrs: Vec<SocketAddr>,
+    last_query: Option<Instant>,
+    /// How often it was asked for since its gateway fell silent.
+    unresponsive_queries: u32,
+    /// Nobody knew it the last time.
+    failed: bool,
+}
+
+impl CachedGatewayName {
+    /// Whether it is time to ask, which then counts as done.
+    fn take_due(&mut self, now: Instant, reachability: GatewayReachability) -> bool {
+        if reachability == GatewayReachability::Responsive {
+            self.unresponsive_queries = 0;
+        }
+        let wait = match reachability {
+            GatewayReachability::Responsive => RESOLVE_INTERVAL,
+            GatewayReachability::Unresponsive => {
+                (UNRESPONSIVE_BACKOFF.0 * (1 << self.unresponsive_queries.min(8))).min(UNRESPONSIVE_BACKOFF.1)
+            }
+        };
+        let due = self.last_query.is_none_or(|at| now.saturating_duration_since(at) >= wait);
+        if due {
+            self.last_query = Some(now);
+            self.unresponsive_queries = self
+                .unresponsive_queries
+                .saturating_add(u32::from(reachability == GatewayReachability::Unresponsive));
+        }
+        due
+    }
+}
+
+impl GatewayNameCache {
+    fn lock(&self) -> MutexGuard<'_, FxHashMap<String, CachedGatewayName>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether no name was ever asked for.
+    pub(super) fn is_empty(&self) -> bool {
+        self.lock().is_empty()
+    }
+
+    /// The addresses of a gateway that advertises `addrs`, in their order.
+    pub(super) fn lookup_all(
+        &self,
+        state: &GatewayState,
+        addrs: &[HostPort],
+        reachability: GatewayReachability,
+    ) -> Vec<SocketAddr> {
+        let cached = |addr: &HostPort| {
+            addr.socket_addr().map_or_else(|| self.lookup(state, addr, reachability), |addr| vec![addr])
+        };
+        addrs.iter().flat_map(cached).collect()
+    }
+
+    fn lookup(
+        &self,
+        state: &GatewayState,
+        addr: &HostPort,
+        reachability: GatewayReachability,
+    ) -> Vec<SocketAddr> {
+        let mut names = self.lock();
+        if names.len() >= MAX_NAMES && !names.contains_key(&addr.to_string()) {
+            return Vec::new();
+        }
+        let cached = names.entry(addr.to_string()).or_default();
+        if cached.take_due(Instant::now(), reachability) {
+            state.tasks.spawn(format!("resolve {addr}"), self.clone().refresh(state.clone(), addr.clone()));
+        }
+        cached.addrs.clone()
+    }
+
+    async fn refresh(self, state: GatewayState, addr: HostPort) {
+        let stop = state.tasks.token();
+        let answer = tokio::select! {
+            answer = resolve(&addr) => answer,
+            () = stop.cancelled() => return,
+        };
+        let mut names = self.lock();
+        let cached = names.entry(addr.to_string()).or_default();
+        let failed_before = std::mem::replace(&mut cached.failed, answer.is_err());
+        match answer {
+            Ok(found) if cached.addrs != found => {
+                cached.addrs = found;
+                state.tables_work.notify_one();
+            }
+            Err(cause) if !failed_before => warn_unresolved(&addr, &cause),
+            Ok(_) | Err(_) => {}
+        }
+    }
+}
+
+/// What `addr` resolves to, within [`RESOLVE_TIMEOUT`]; nothing when nobody knows.
+pub(super) async fn resolve_or_warn(addr: &HostPort) -> Vec<SocketAddr> {
+    resolve(addr).await.unwrap_or_else(|cause| {
+        warn_unresolved(addr, &cause);
+        Vec::new()
+    })
+}
+
+/// The addresses in ascending order: resolvers rotate their answers, which is no change.
+async fn resolve(addr: &HostPort) -> Result<Vec<SocketAddr>, String> {
+    match tokio::time::timeout(RESOLVE_TIMEOUT, causeway_transport::resolve(addr)).await {
+        Ok(Ok(addrs)) if addrs.is_empty() => Err("the name has no address".to_owned()),
+        Ok(Ok(mut addrs)) => {
+            addrs.sort_unstable();
+            addrs.dedup();
+            Ok(addrs)
+        }
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err(format!("the name server does not answer within {} s", RESOLVE_TIMEOUT.as_secs())),
+    }
+}
+
+fn warn_unresolved(addr: &HostPort, cause: &str) {
+    tracing::warn!(target: LOG_TARGET, address = %addr, cause, "the address of a gateway does not resolve");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_silent_gateway_is_resolved_at_once_and_then_ever_more_rarely() {
+        let (start, mut cached) = (Instant::now(), CachedGatewayName::default());
+        let mut asked = |reachability: GatewayReachability, from: u64, to: u64| {
+            let times = (from..to).step_by(50);
+            let due = |at: &u64| cached.take_due(start + Duration::from_millis(*at), reachability);
+            times.filter(due).collect::<Vec<u64>>()
+        };
+        assert_eq!(asked(GatewayReachability::Responsive, 0, 20_000), [0]);
+        assert_eq!(
+            asked(GatewayReachability::Unresponsive, 20_000, 32_000),
+            [20_000, 20_500, 21_500, 23_500, 27_500, 31_500]
+        );
+        assert_eq!(asked(GatewayReachability::Responsive, 32_000, 70_000), [61_500]);
+        assert_eq!(asked(GatewayReachability::Unresponsive, 70_000, 71_000), [70_000, 70_500]);
+    }
+}

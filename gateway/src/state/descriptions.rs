@@ -1,0 +1,146 @@
+//! What platforms say of services that are exported: the own one by its controller, those of linked clusters by their gateways.
+//!
+//! Soft state: a platform has the truth, and its controller tells each gateway all of it. Gateways do not look into the texts.
+
+use causeway_model::{ClusterId, NodeId, ServiceName};
+use causeway_wire::link::{Descriptions as Told, MAX_DESCRIPTION};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// How much is kept of what one gateway of a linked cluster says, in bytes.
+const MAX_BYTES: usize = 8 << 20;
+
+/// Services with their descriptions.
+pub(crate) type DescriptionMap = BTreeMap<ServiceName, Arc<str>>;
+
+#[derive(Debug, Default)]
+pub(crate) struct DescriptionStore {
+    /// With the revision of the platform; nothing before the controller has spoken.
+    own: Option<(u64, DescriptionMap)>,
+    peers: BTreeMap<ClusterId, BTreeMap<NodeId, ReceivedDescriptions>>,
+}
+
+/// What a gateway of a linked cluster has said.
+#[derive(Debug, Default)]
+struct ReceivedDescriptions {
+    revision: u64,
+    bytes: usize,
+    texts: DescriptionMap,
+}
+
+impl DescriptionStore {
+    /// Takes what the own platform says; whether it is news.
+    pub(crate) fn set_own(&mut self, revision: u64, texts: DescriptionMap) -> bool {
+        let changed = self.own.as_ref().is_none_or(|(_, known)| *known != texts);
+        self.own = Some((revision, texts));
+        changed
+    }
+
+    pub(crate) fn own(&self) -> Option<(u64, &DescriptionMap)> {
+        self.own.as_ref().map(|(revision, texts)| (*revision, texts))
+    }
+
+    /// Takes what `node` of `cluster` says. Of its other gateways, those that are not `connected` count no more. Returns how many services
+    /// there is no room for.
+    pub(crate) fn handle_update(
+        &mut self,
+        (cluster, node): (ClusterId, NodeId),
+        update: Told,
+        connected: impl Fn(NodeId) -> bool,
+    ) -> usize {
+        let gateways = self.peers.entry(cluster).or_default();
+        if update.anew {
+            gateways.retain(|known, _| *known != node && connected(*known));
+        }
+        let received = gateways.entry(node).or_default();
+        received.revision = update.revision;
+        let mut dropped = 0;
+        for description in update.services {
+            let len = description.text.len();
+            if let Some(old) = received.texts.remove(&description.service) {
+                received.bytes -= old.len();
+            }
+            if len > MAX_DESCRIPTION || received.bytes + len > MAX_BYTES {
+                dropped += 1;
+            } else if len > 0 {
+                received.bytes += len;
+                received.texts.insert(description.service, description.text.into());
+            }
+        }
+        dropped
+    }
+
+    /// What `cluster` says of its exports: by the gateway whose controller knows most.
+    pub(crate) fn for_cluster(&self, cluster: ClusterId) -> Option<&DescriptionMap> {
+        let gateways = self.peers.get(&cluster)?.values();
+        gateways.max_by_key(|received| received.revision).map(|received| &received.texts)
+    }
+
+    /// Only these clusters are linked.
+    pub(crate) fn retain(&mut self, is_linked: impl Fn(ClusterId) -> bool) {
+        self.peers.retain(|cluster, _| is_linked(*cluster));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use causeway_wire::link::Description;
+
+    fn update(revision: u64, anew: bool, services: &[(&str, &str)]) -> Told {
+        let description = |(service, text): &(&str, &str)| Description {
+            service: service.parse().unwrap(),
+            text: (*text).to_owned(),
+        };
+        Told { revision, anew, services: services.iter().map(description).collect() }
+    }
+
+    #[test]
+    fn the_gateway_that_knows_most_counts() {
+        let (mut known, phx) = (DescriptionStore::default(), ClusterId::new(2).unwrap());
+        let (a, b) = (NodeId(1), NodeId(2));
+        let texts = |known: &DescriptionStore| -> String {
+            known
+                .for_cluster(phx)
+                .into_iter()
+                .flatten()
+                .map(|(name, text)| format!("{name}={text} "))
+                .collect()
+        };
+        assert_eq!(
+            known.handle_update((phx, a), update(5, true, &[("web.shop", "1"), ("pay.shop", "1")]), |_| true),
+            0
+        );
+        known.handle_update((phx, b), update(4, true, &[("web.shop", "0")]), |_| true);
+        assert_eq!(texts(&known), "pay.shop=1 web.shop=1 ");
+        known.handle_update((phx, b), update(6, false, &[("web.shop", "2"), ("pay.shop", "")]), |_| true);
+        assert_eq!(texts(&known), "web.shop=2 ");
+        // a platform that was restored from a backup counts from less
+        known.handle_update((phx, a), update(1, true, &[("web.shop", "3")]), |_| false);
+        assert_eq!(texts(&known), "web.shop=3 ");
+        known.retain(|_| false);
+        assert_eq!(texts(&known), "");
+    }
+
+    #[test]
+    fn there_is_an_end_to_what_is_kept() {
+        let (mut known, phx) = (DescriptionStore::default(), ClusterId::new(2).unwrap());
+        let long = "x".repeat(MAX_DESCRIPTION);
+        let names: Vec<String> = (0..=MAX_BYTES / MAX_DESCRIPTION).map(|n| format!("s{n}.shop")).collect();
+        let services: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), long.as_str())).collect();
+        assert_eq!(known.handle_update((phx, NodeId(1)), update(1, true, &services), |_| true), 1);
+        assert_eq!(known.handle_update((phx, NodeId(1)), update(1, false, &[("s0.shop", "")]), |_| true), 0);
+        assert_eq!(
+            known.handle_update((phx, NodeId(1)), update(1, false, &[("new.shop", &long)]), |_| true),
+            0
+        );
+        assert_eq!(
+            known.handle_update(
+                (phx, NodeId(1)),
+                update(1, false, &[("a.shop", &format!("{long}x"))]),
+                |_| true
+            ),
+            1
+        );
+    }
+}

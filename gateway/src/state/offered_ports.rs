@@ -1,0 +1,77 @@
+//! Which ports of a service are offered while its endpoints do not all serve the same: a new port is added, or an old one removed, by
+//! replacing one endpoint after the other.
+
+use causeway_catalog::ServiceRecord;
+use causeway_model::{Health, PortSet, Protocol, ServicePort};
+use causeway_presence::PresenceTracker;
+
+/// How many endpoints may lack a port that is offered. A caller's sidecar tries three endpoints (`balance.attempts`), so it finds one that
+/// has the port; and one endpoint that was started with a wrong port takes it from nobody.
+const MAX_ENDPOINTS_WITHOUT_PORT: usize = 2;
+
+/// The ports of `service` that callers are told.
+pub(super) fn offered_ports(presence: &PresenceTracker, service: &ServiceRecord) -> PortSet {
+    let healthy = presence.endpoints(&service.name).filter_map(|row| row.service(&service.name));
+    let healthy = healthy.filter(|served| served.health == Health::Healthy && !served.ports.is_empty());
+    select(&service.ports, healthy.map(|served| &served.ports))
+}
+
+/// Those of the `declared` ports that can be called where endpoints serve `served`; all of them while there is no endpoint.
+fn select<'a>(declared: &PortSet, served: impl Iterator<Item = &'a PortSet>) -> PortSet {
+    let (mut count, mut others) = (0, Vec::new());
+    for ports in served {
+        count += 1;
+        if ports != declared {
+            others.push(ports);
+        }
+    }
+    if others.is_empty() {
+        return declared.clone();
+    }
+    let select = |port: ServicePort| {
+        let found = || others.iter().filter_map(|ports| ports.protocol(port.key()));
+        let lacking = others.len() - found().count();
+        // an endpoint that takes opaque bytes takes no requests
+        let opaque = port.protocol.may_carry_http() && found().any(|protocol| protocol == Protocol::Opaque);
+        let protocol = if opaque { Protocol::Opaque } else { port.protocol };
+        (lacking < count && lacking <= MAX_ENDPOINTS_WITHOUT_PORT).then_some(ServicePort { protocol, ..port })
+    };
+    PortSet::try_from(declared.iter().filter_map(select).collect::<Vec<_>>()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ports(text: &str) -> PortSet {
+        let ports = text.split_whitespace().map(|port| port.parse().unwrap());
+        ports.collect::<Vec<_>>().try_into().unwrap()
+    }
+
+    #[test]
+    fn a_port_is_offered_while_every_caller_finds_an_endpoint_that_has_it() {
+        let (old, new) = ("80/http", "80/http 9090/grpc");
+        for (declared, served, offered_ports) in [
+            (new, vec![], new),
+            (new, vec![new; 5], new),
+            // it is added: the first new endpoint, the last but two, the last old one
+            (new, vec![old, old, old, new], old),
+            (new, vec![old, old, new, new, new], new),
+            (new, vec![old, new], new),
+            (new, vec![old, old], old),
+            // it is removed
+            (old, vec![new, new, old], old),
+            // what was declared first wins over what endpoints say, as long as they can take it
+            ("80/http", vec!["80/tcp", "80/http"], "80/http"),
+            ("80/http", vec!["80/opaque", "80/http"], "80/opaque"),
+            ("80/opaque", vec!["80/tcp"], "80/opaque"),
+        ] {
+            let all: Vec<PortSet> = served.iter().map(|text| ports(text)).collect();
+            assert_eq!(
+                select(&ports(declared), all.iter()),
+                ports(offered_ports),
+                "{declared} where {served:?} is served"
+            );
+        }
+    }
+}

@@ -1,0 +1,383 @@
+//! Views: what the hub answers about services, bundles and keys.
+
+use super::endpoint_subset::{EndpointAttributes, subset};
+use super::{GatewayState, LinkedCluster, SoftState, offered_ports};
+use crate::workload_id;
+use causeway_catalog::{Catalog, ExportRecord, ExportTo, LinkRecord, MergeRule};
+use causeway_federation::{MergedOffers, PeerOffer, SkippedExport, merge_offers};
+use causeway_model::{
+    ClusterFacts, ClusterId, ClusterName, GatewayFacts, GatewayRole, Health, Locality, NodeId, Revision,
+    ServiceHandle, ServiceName, SpiffeId, TrustDomain, WorkloadId,
+};
+use causeway_presence::WorkloadRow;
+use causeway_wire::link::MAX_LINK_ENDPOINTS;
+use causeway_wire::view::{
+    BundleView, CidSecret, EndpointView, ExportSummary, MAX_ENDPOINTS, MAX_LOCALITIES, Offer, ProbeSecret,
+};
+use causeway_wire::{Cid, CidKeys};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How long the sidecars of a gateway that was started again may take to come back. The rows of a dead gateway stay as long.
+const SIDECAR_RECONNECT_GRACE: Duration = Duration::from_secs(5);
+
+/// Whom an answer is for: what is near depends on it, and which endpoints it is told if there are many.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ViewRequester<'a> {
+    /// Where it is.
+    pub(crate) locality: &'a Locality,
+    /// The sidecar; 0 for an operator.
+    pub(crate) workload: WorkloadId,
+}
+
+impl GatewayState {
+    /// The cluster's facts: those of the registry, or those this gateway joined with until its replica has them.
+    pub(crate) fn cluster(&self) -> ClusterFacts {
+        self.node.cluster().clone()
+    }
+
+    /// What gateway `node` of this cluster does; while the registry's replica is empty, as those said that this gateway
+    /// joined through.
+    pub(crate) fn role_of(&self, node: NodeId) -> Option<GatewayRole> {
+        self.gateways().iter().find(|gateway| gateway.node == node).map(|gateway| gateway.role)
+    }
+
+    /// The keys of the cluster's WORKLOAD ids.
+    pub(crate) fn cid_keys(&self, catalog: &Catalog) -> CidKeys {
+        let keys =
+            catalog.cluster().map(|cluster| cluster.cid_keys.iter().map(|(&epoch, key)| (epoch, key.0)));
+        CidKeys::new(self.node.cluster().id, keys.into_iter().flatten())
+    }
+
+    /// The keys of the cluster's WORKLOAD ids, to be handed to a sidecar.
+    pub(crate) fn cid_secrets(&self) -> Vec<CidSecret> {
+        let catalog = self.catalog();
+        let keys = catalog.cluster().into_iter().flat_map(|cluster| &cluster.cid_keys);
+        keys.map(|(&epoch, key)| CidSecret { epoch, key: key.0 }).collect()
+    }
+
+    /// The newest key of the probes of `workload`.
+    pub(crate) fn probe_secret(&self, workload: WorkloadId) -> Option<ProbeSecret> {
+        let catalog = self.catalog();
+        let (epoch, key) = catalog.cluster()?.newest_probe_key()?;
+        Some(ProbeSecret { epoch, key: causeway_wire::probe::workload_key(&key.0, workload) })
+    }
+
+    /// An id for a new instance of `identity`; nothing before the registry is here.
+    pub(crate) fn mint_workload(&self, identity: &SpiffeId) -> Option<WorkloadId> {
+        let catalog = self.catalog();
+        let (_, key) = catalog.cluster()?.newest_probe_key()?;
+        Some(workload_id::mint(&key.0, identity, rand::random()))
+    }
+
+    /// Whether `workload` was given to an instance of `identity`.
+    pub(crate) fn owns_workload_id(&self, identity: &SpiffeId, workload: WorkloadId) -> bool {
+        let catalog = self.catalog();
+        let keys = catalog.cluster().into_iter().flat_map(|cluster| cluster.probe_keys.values());
+        workload_id::was_minted_for(keys.map(|key| &key.0), identity, workload)
+    }
+
+    /// The cluster's gateways.
+    pub(crate) fn gateways(&self) -> Vec<GatewayFacts> {
+        let catalog = self.catalog();
+        if catalog.gateways().len() > 0 { catalog.gateways().cloned().collect() } else { self.node.seeds() }
+    }
+
+    /// The trust domains of this cluster and of every linked one, each with the revision at which its bundle last changed.
+    pub(crate) fn trusted_domains(&self, catalog: &Catalog) -> BTreeMap<TrustDomain, Revision> {
+        let linked = catalog.links().map(|link| (link.peer.trust_domain.clone(), link.trust_changed));
+        let own = (self.node.cluster().trust_domain.clone(), catalog.own_trust_revision());
+        linked.chain([own]).collect()
+    }
+
+    /// The trust bundle of one of them.
+    pub(crate) fn bundle(&self, catalog: &Catalog, trust_domain: &TrustDomain) -> Option<BundleView> {
+        if *trust_domain == self.node.cluster().trust_domain {
+            return Some(self.own_bundle(catalog));
+        }
+        catalog.link_by_domain(trust_domain).map(|link| BundleView {
+            trust_domain: trust_domain.clone(),
+            roots: link.roots.clone(),
+            revoked: link.revoked.clone(),
+        })
+    }
+
+    /// The trust bundle of this cluster.
+    pub(crate) fn own_bundle(&self, catalog: &Catalog) -> BundleView {
+        let trust_domain = self.node.cluster().trust_domain.clone();
+        let roots =
+            catalog.cluster().map_or_else(|| self.node.roots().to_vec(), |cluster| cluster.ca.roots.clone());
+        let revoked = catalog.revoked().map(|revoked| revoked.revocation.clone()).collect();
+        BundleView { trust_domain, roots, revoked }
+    }
+
+    /// An operator at this gateway.
+    pub(crate) fn operator_requester(&self) -> ViewRequester<'_> {
+        ViewRequester { locality: self.node.locality(), workload: WorkloadId(0) }
+    }
+
+    /// A service as every cluster offers it, for `asker`.
+    pub(crate) fn service(&self, name: &ServiceName, requester: ViewRequester<'_>) -> MergedOffers {
+        let catalog = self.catalog();
+        let keys = self.cid_keys(&catalog);
+        self.merged(&catalog, &self.soft(), &keys, name, requester)
+    }
+
+    /// The endpoint of this cluster that serves `name` and has the address `ip`.
+    pub(crate) fn endpoint_at(&self, name: &ServiceName, ip: IpAddr) -> Option<EndpointView> {
+        let catalog = self.catalog();
+        let keys = self.cid_keys(&catalog);
+        let soft = self.soft();
+        let matching = local_endpoints(&soft, name, |_| 0).into_iter().map(|(_, served)| served);
+        let matching = matching.filter(|(_, row)| row.overlay.iter().any(|addr| addr.ip() == ip));
+        // one that has gone without a word may have had it before
+        let newest = matching.max_by_key(|(health, row)| (*health != Health::Draining, row.attached))?;
+        endpoint_views(&keys, vec![newest]).pop()
+    }
+
+    /// Services as every cluster offers them, in the order of `names`, with what `read` makes of each: the soft state is held
+    /// meanwhile, so they must be few.
+    pub(crate) fn services<T>(
+        &self,
+        names: &[ServiceName],
+        requester: ViewRequester<'_>,
+        mut read: impl FnMut(&Catalog, &SoftState, MergedOffers) -> T,
+    ) -> Vec<T> {
+        let catalog = self.catalog();
+        let keys = self.cid_keys(&catalog);
+        let soft = self.soft();
+        let read = |name| read(&catalog, &soft, self.merged(&catalog, &soft, &keys, name, requester));
+        names.iter().map(read).collect()
+    }
+
+    fn merged(
+        &self,
+        catalog: &Catalog,
+        soft: &SoftState,
+        keys: &CidKeys,
+        name: &ServiceName,
+        requester: ViewRequester<'_>,
+    ) -> MergedOffers {
+        let local = self.local_offer(catalog, soft, keys, name, requester);
+        let shared = catalog.links().filter(|link| !link.paused && !link.peer_paused);
+        let peers = shared.filter_map(|link| peer_offer(soft, link, name, requester));
+        merge_offers(name, self.node.cluster(), local, peers, requester.locality)
+    }
+
+    fn local_offer(
+        &self,
+        catalog: &Catalog,
+        soft: &SoftState,
+        keys: &CidKeys,
+        name: &ServiceName,
+        requester: ViewRequester<'_>,
+    ) -> Option<Offer> {
+        let service = catalog.service(name)?;
+        let (healthy, total) = soft.presence.counts(name);
+        let candidates = local_endpoints(soft, name, |locality| requester.locality.distance(locality));
+        let selected = subset(candidates, requester.workload.0, MAX_ENDPOINTS);
+        Some(Offer {
+            cluster: self.node.cluster().clone(),
+            handle: None,
+            ports: offered_ports::offered_ports(&soft.presence, service),
+            identities: service.identities.iter().cloned().collect(),
+            healthy: count(healthy),
+            total: count(total),
+            stale_for: None,
+            endpoints: endpoint_views(keys, selected),
+        })
+    }
+
+    /// Brings what the link with `cluster` is told up to date; returns what cannot be exported as it is.
+    pub(crate) fn refresh_exports(&self, cluster: &ClusterFacts) -> Vec<SkippedExport> {
+        let mut soft = self.soft();
+        // read under the lock: of two sessions that come here, the later one has the newer catalog
+        let catalog = self.catalog();
+        let exports = exports(&catalog, &soft, &cluster.name);
+        soft.peers
+            .get_mut(&cluster.id)
+            .map(|peer| peer.exporter.set_exports(exports).skipped)
+            .unwrap_or_default()
+    }
+
+    /// The same for some services only.
+    pub(crate) fn refresh_exports_of(
+        &self,
+        cluster: &ClusterFacts,
+        services: &BTreeSet<ServiceName>,
+    ) -> Vec<SkippedExport> {
+        let soft = &mut *self.soft();
+        let catalog = self.catalog();
+        let shared = catalog.link(&cluster.name).is_some_and(|link| !link.paused);
+        let exported = |name: &ServiceName| {
+            let export =
+                catalog.export_of(name).filter(|export| shared && allows(&export.to, &cluster.name))?;
+            summary_of(&catalog, soft, export)
+        };
+        let exports: Vec<_> = services.iter().map(|name| (name.clone(), exported(name))).collect();
+        soft.peers.get_mut(&cluster.id).map(|peer| peer.exporter.update(exports).skipped).unwrap_or_default()
+    }
+
+    /// Whether the sidecars of this gateway may not all be back since it was started: what `cluster` knows of their services from
+    /// before is better than what is known here.
+    pub(crate) fn is_awaiting_sidecars(&self, cluster: ClusterId) -> bool {
+        self.uptime() < SIDECAR_RECONNECT_GRACE
+            && self.with_peer(cluster, |peer| peer.linked_at_startup).unwrap_or(false)
+    }
+
+    /// Endpoints of an exported service for clients in `cluster`; nothing when it is not exported to it.
+    pub(crate) fn endpoints_for(&self, cluster: &ClusterName, handle: ServiceHandle) -> Vec<EndpointView> {
+        let catalog = self.catalog();
+        let Some(export) = catalog.service_by_handle(handle).filter(|export| allows(&export.to, cluster))
+        else {
+            return Vec::new();
+        };
+        let keys = self.cid_keys(&catalog);
+        // which endpoints a peer gets is the same for all its gateways, and differs between peers
+        let seed =
+            cluster.as_str().bytes().fold(0, |hash, byte| causeway_wire::cid::mix(hash ^ u64::from(byte)));
+        // its sidecars may be anywhere in it
+        let soft = self.soft();
+        let candidates = local_endpoints(&soft, &export.service, |_| 0);
+        endpoint_views(&keys, subset(candidates, seed, MAX_LINK_ENDPOINTS))
+    }
+
+    /// What is known of a linked cluster, in short: for how long it has been silent, and how many services it offers.
+    pub(crate) fn with_peer<T>(
+        &self,
+        cluster: ClusterId,
+        read: impl FnOnce(&LinkedCluster) -> T,
+    ) -> Option<T> {
+        self.soft().peers.get(&cluster).map(read)
+    }
+
+    /// From how many linked clusters a snapshot of their exports is on its way.
+    pub(crate) fn snapshots_in_flight(&self, now: Instant) -> usize {
+        self.soft().peers.values().filter(|peer| peer.imports.is_fetching(now)).count()
+    }
+}
+
+/// The exports to `cluster`, by handle: what its link is told.
+fn exports(
+    catalog: &Catalog,
+    soft: &SoftState,
+    cluster: &ClusterName,
+) -> BTreeMap<ServiceHandle, ExportSummary> {
+    if catalog.link(cluster).is_some_and(|link| link.paused) {
+        return BTreeMap::new();
+    }
+    let exports = catalog.exports_to(cluster);
+    exports.filter_map(|export| Some((export.handle, summary_of(catalog, soft, export)?))).collect()
+}
+
+/// What linked clusters are told of an exported service.
+fn summary_of(catalog: &Catalog, soft: &SoftState, export: &ExportRecord) -> Option<ExportSummary> {
+    let service = catalog.service(&export.service)?;
+    // a service without ports has never been served: there is nothing to call yet
+    (!service.ports.is_empty()).then(|| summary(soft, service, export.handle))
+}
+
+fn count(n: usize) -> u32 {
+    u32::try_from(n).unwrap_or(u32::MAX)
+}
+
+pub(super) fn allows(to: &ExportTo, cluster: &ClusterName) -> bool {
+    match to {
+        ExportTo::All => true,
+        ExportTo::Clusters(clusters) => clusters.contains(cluster),
+    }
+}
+
+fn peer_offer(
+    soft: &SoftState,
+    link: &LinkRecord,
+    name: &ServiceName,
+    requester: ViewRequester<'_>,
+) -> Option<PeerOffer> {
+    let peer = soft.peers.get(&link.peer.id)?;
+    let import = peer.imports.by_name(name)?;
+    let stale = peer.imports.stale_for(Instant::now());
+    let selected = peer.endpoints.get(import.handle());
+    let summary = import.summary();
+    let offer = Offer {
+        cluster: link.peer.clone(),
+        handle: Some(summary.handle),
+        ports: summary.ports,
+        identities: summary.identities,
+        healthy: summary.healthy,
+        total: summary.total,
+        stale_for: stale.map(|age| u32::try_from(age.as_secs()).unwrap_or(u32::MAX)),
+        endpoints: selected.map(|held| select_endpoints(&held.endpoints, requester)).unwrap_or_default(),
+    };
+    let may_merge = match &link.merge_namespaces {
+        MergeRule::All => true,
+        MergeRule::None => false,
+        MergeRule::Only(namespaces) => namespaces.contains(name.namespace()),
+    };
+    Some(PeerOffer { offer, may_merge, linked_at: link.established })
+}
+
+/// The endpoints of a linked cluster that `asker` is told of.
+fn select_endpoints(endpoints: &[EndpointView], requester: ViewRequester<'_>) -> Vec<EndpointView> {
+    let traits = |endpoint: &EndpointView| EndpointAttributes {
+        instance: endpoint.instance,
+        health: endpoint.health,
+        distance: requester.locality.distance(&endpoint.locality),
+    };
+    let all = endpoints.iter().map(|endpoint| (traits(endpoint), endpoint)).collect();
+    subset(all, requester.workload.0, MAX_ENDPOINTS).into_iter().cloned().collect()
+}
+
+/// An endpoint of this cluster, and its health for one service.
+type LocalEndpoint<'a> = (Health, &'a Arc<WorkloadRow>);
+
+/// All endpoints of a service in this cluster.
+fn local_endpoints<'a>(
+    soft: &'a SoftState,
+    name: &ServiceName,
+    distance: impl Fn(&Locality) -> u8,
+) -> Vec<(EndpointAttributes, LocalEndpoint<'a>)> {
+    let served = |row: &'a Arc<WorkloadRow>| {
+        let health = row.service(name)?.health;
+        let attributes =
+            EndpointAttributes { instance: row.workload, health, distance: distance(&row.locality) };
+        Some((attributes, (health, row)))
+    };
+    soft.presence.endpoints(name).filter_map(served).collect()
+}
+
+/// Endpoints of this cluster as others are told of them.
+fn endpoint_views(keys: &CidKeys, endpoints: Vec<LocalEndpoint<'_>>) -> Vec<EndpointView> {
+    let Some(key) = keys.newest() else { return Vec::new() };
+    let view = |(health, row): LocalEndpoint<'_>| EndpointView {
+        instance: row.workload,
+        cid: Cid::endpoint(keys.cluster(), key.epoch(), key.endpoint_tag(row.workload), 0),
+        locality: row.locality.clone(),
+        weight: row.weight.clamp(1, 1000),
+        health,
+    };
+    endpoints.into_iter().map(view).collect()
+}
+
+fn summary(
+    soft: &SoftState,
+    service: &causeway_catalog::ServiceRecord,
+    handle: ServiceHandle,
+) -> ExportSummary {
+    let (healthy, total) = soft.presence.counts(&service.name);
+    let mut localities: BTreeMap<Locality, u32> = BTreeMap::new();
+    for row in soft.presence.endpoints(&service.name) {
+        *localities.entry(row.locality.clone()).or_default() += 1;
+    }
+    ExportSummary {
+        name: service.name.clone(),
+        handle,
+        ports: offered_ports::offered_ports(&soft.presence, service),
+        identities: service.identities.iter().cloned().collect(),
+        healthy: count(healthy),
+        total: count(total),
+        localities: localities.into_iter().take(MAX_LOCALITIES).collect(),
+    }
+}

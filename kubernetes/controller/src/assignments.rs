@@ -1,0 +1,327 @@
+//! Tells the gateway of this pod what each pod of the Kubernetes cluster serves, as it changes.
+
+use crate::admin::{GatewayAdminApi, GatewayAdminError};
+use crate::clusterset::{ExportMetadata, ExportedServices};
+use crate::pods::{DeclaredServices, ObjectKey, PodServices, SERVICE_NAME};
+use crate::resources::{EXPORT, SERVICE_EXPORT, SourceKind};
+use causeway_gateway::admin::api::{AssignmentsRequest, DescriptionsRequest, WorkloadInfo};
+use causeway_runtime::ReadyGuard;
+use futures_util::{Stream, StreamExt};
+use http::Method;
+use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::core::{DynamicObject, PartialObjectMeta};
+use kube::runtime::watcher::{Config, Event};
+use kube::runtime::{WatchStreamExt, watcher};
+use kube::{Api, Client};
+use std::collections::HashSet;
+use std::hash::Hash;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+const LOG_TARGET: &str = "causeway_controller::assign";
+
+/// How long changes are gathered before they are told.
+const DEBOUNCE: Duration = Duration::from_millis(20);
+/// For how long proxies go on with a Service whose pods have come into the mesh.
+const HANDOVER_PERIOD: Duration = Duration::from_secs(10);
+/// How often the gateway hears something: it believes a controller for 30 s.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+/// How long until it is told again after it could not be.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+const ASSIGNMENTS_PATH: &str = "/v1/assignments";
+const DESCRIPTIONS_PATH: &str = "/v1/descriptions";
+
+/// Objects that are followed.
+trait WatchedObject {
+    type Key: Eq + Hash;
+    fn key(&self) -> Self::Key;
+    fn set(&self, pods: &mut PodServices);
+    fn remove(key: &Self::Key, pods: &mut PodServices);
+    fn keys(pods: &PodServices) -> Vec<Self::Key>;
+}
+
+impl WatchedObject for Service {
+    type Key = ObjectKey;
+
+    fn key(&self) -> ObjectKey {
+        ObjectKey::of(&self.metadata)
+    }
+
+    fn set(&self, pods: &mut PodServices) {
+        pods.set_service(self);
+    }
+
+    fn remove(key: &ObjectKey, pods: &mut PodServices) {
+        pods.remove_service(key);
+    }
+
+    fn keys(pods: &PodServices) -> Vec<ObjectKey> {
+        pods.service_keys()
+    }
+}
+
+impl WatchedObject for EndpointSlice {
+    type Key = ObjectKey;
+
+    fn key(&self) -> ObjectKey {
+        ObjectKey::of(&self.metadata)
+    }
+
+    fn set(&self, pods: &mut PodServices) {
+        pods.set_slice(self);
+    }
+
+    fn remove(key: &ObjectKey, pods: &mut PodServices) {
+        pods.remove_slice(key);
+    }
+
+    fn keys(pods: &PodServices) -> Vec<ObjectKey> {
+        pods.slice_keys()
+    }
+}
+
+impl WatchedObject for PartialObjectMeta<Pod> {
+    type Key = Arc<str>;
+
+    fn key(&self) -> Arc<str> {
+        self.metadata.uid.as_deref().unwrap_or_default().into()
+    }
+
+    fn set(&self, pods: &mut PodServices) {
+        pods.set_sidecar(&self.metadata);
+    }
+
+    fn remove(key: &Arc<str>, pods: &mut PodServices) {
+        pods.remove_sidecar(key);
+    }
+
+    fn keys(pods: &PodServices) -> Vec<Arc<str>> {
+        pods.sidecar_uids()
+    }
+}
+
+/// An object that exports the Service of the same name: an `Export`, or a `ServiceExport`.
+struct ExportObject<const STANDARD: bool>(ObjectKey, ExportMetadata);
+
+impl<const STANDARD: bool> ExportObject<STANDARD> {
+    const SOURCE: SourceKind = if STANDARD { SERVICE_EXPORT } else { EXPORT };
+
+    fn of(object: &DynamicObject) -> Self {
+        Self(ObjectKey::of(&object.metadata), ExportMetadata::of(&object.metadata, &object.data))
+    }
+
+    /// Follows them. There may be no such kind, which is no error.
+    fn watch(client: Client) -> impl Stream<Item = WatchResult<Self>> {
+        let objects = Api::all_with(client, &Self::SOURCE.resource());
+        let objects = watcher(objects, Config::default()).default_backoff();
+        objects.filter_map(|event| {
+            let event = event.ok().map(|event: Event<DynamicObject>| match event {
+                Event::Init => Event::Init,
+                Event::InitDone => Event::InitDone,
+                Event::InitApply(object) => Event::InitApply(Self::of(&object)),
+                Event::Apply(object) => Event::Apply(Self::of(&object)),
+                Event::Delete(object) => Event::Delete(Self::of(&object)),
+            });
+            std::future::ready(event.map(Ok))
+        })
+    }
+}
+
+impl<const STANDARD: bool> WatchedObject for ExportObject<STANDARD> {
+    type Key = ObjectKey;
+
+    fn key(&self) -> ObjectKey {
+        self.0.clone()
+    }
+
+    fn set(&self, pods: &mut PodServices) {
+        pods.set_exported(self.key(), Self::SOURCE.kind, self.1.clone());
+    }
+
+    fn remove(key: &ObjectKey, pods: &mut PodServices) {
+        pods.remove_exported(key, Self::SOURCE.kind);
+    }
+
+    fn keys(pods: &PodServices) -> Vec<ObjectKey> {
+        pods.exported_by(Self::SOURCE.kind)
+    }
+}
+
+/// A list of objects with what becomes of it.
+struct WatchedList<T: WatchedObject> {
+    /// What was known before the list was begun anew, and has not been in it yet.
+    missing: HashSet<T::Key>,
+    is_complete: bool,
+}
+
+impl<T: WatchedObject> WatchedList<T> {
+    fn new() -> Self {
+        Self { missing: HashSet::new(), is_complete: false }
+    }
+
+    fn handle_event(&mut self, event: Option<Result<Event<T>, watcher::Error>>, pods: &mut PodServices) {
+        match event {
+            Some(Ok(Event::Init)) => self.missing = T::keys(pods).into_iter().collect(),
+            Some(Ok(Event::InitApply(object) | Event::Apply(object))) => {
+                self.missing.remove(&object.key());
+                object.set(pods);
+            }
+            Some(Ok(Event::Delete(object))) => T::remove(&object.key(), pods),
+            Some(Ok(Event::InitDone)) => {
+                self.missing.drain().for_each(|key| T::remove(&key, pods));
+                self.is_complete = true;
+            }
+            Some(Err(error)) => {
+                tracing::warn!(target: LOG_TARGET, %error, "watching the API server failed, retrying")
+            }
+            None => {}
+        }
+    }
+}
+
+/// The Services as the registry is to have them; nothing until all are known.
+pub(crate) type DeclaredSnapshot = Option<Arc<DeclaredServices>>;
+/// What linked clusters are told of those that are exported.
+pub(crate) type ExportedSnapshot = Arc<ExportedServices>;
+
+/// Follows the Services and pods of the cluster that `client` leads to, and says in `declared` what the
+/// Services are. `ready` is dropped when the gateway knows all of them.
+pub(crate) async fn run(
+    client: Client,
+    admin: GatewayAdminApi,
+    (declared, exported): (watch::Sender<DeclaredSnapshot>, watch::Sender<ExportedSnapshot>),
+    ready: ReadyGuard,
+) {
+    let of_services = Config::default().labels(SERVICE_NAME);
+    let with_sidecars = Config::default().labels(causeway_inject::SIDECAR);
+    let services = watcher(Api::<Service>::all(client.clone()), Config::default()).default_backoff();
+    let slices = watcher(Api::<EndpointSlice>::all(client.clone()), of_services).default_backoff();
+    let exports = (
+        pin!(ExportObject::<false>::watch(client.clone())),
+        pin!(ExportObject::<true>::watch(client.clone())),
+    );
+    let sidecars = watcher(Api::<PartialObjectMeta<Pod>>::all(client), with_sidecars).default_backoff();
+    let gateway = GatewaySync { admin, is_synced: false, ready: Some(ready), declared, exported };
+    watch_loop((pin!(services), pin!(slices), pin!(sidecars)), exports, gateway).await;
+}
+
+type WatchResult<T> = Result<Event<T>, watcher::Error>;
+
+async fn watch_loop(
+    (mut services, mut slices, mut sidecars): (
+        impl Stream<Item = WatchResult<Service>> + Unpin,
+        impl Stream<Item = WatchResult<EndpointSlice>> + Unpin,
+        impl Stream<Item = WatchResult<PartialObjectMeta<Pod>>> + Unpin,
+    ),
+    (mut exports, mut service_exports): (
+        impl Stream<Item = WatchResult<ExportObject<false>>> + Unpin,
+        impl Stream<Item = WatchResult<ExportObject<true>>> + Unpin,
+    ),
+    mut gateway: GatewaySync,
+) {
+    let mut pods = PodServices::default();
+    let (mut all_services, mut all_slices, mut all_sidecars) =
+        (WatchedList::new(), WatchedList::new(), WatchedList::new());
+    // nothing waits for these: there may be no such kind
+    let (mut all_exports, mut all_service_exports) = (WatchedList::new(), WatchedList::new());
+    let mut next = Instant::now();
+    let mut handed_over: Option<Instant> = None;
+    loop {
+        let is_complete = all_services.is_complete && all_slices.is_complete && all_sidecars.is_complete;
+        tokio::select! {
+            event = services.next() => all_services.handle_event(event, &mut pods),
+            event = slices.next() => all_slices.handle_event(event, &mut pods),
+            event = sidecars.next() => all_sidecars.handle_event(event, &mut pods),
+            event = exports.next() => all_exports.handle_event(event, &mut pods),
+            event = service_exports.next() => all_service_exports.handle_event(event, &mut pods),
+            () = sleep_until(next), if is_complete => {
+                next = Instant::now() + gateway.sync(&mut pods).await;
+                if pods.is_handing_over() {
+                    handed_over.get_or_insert_with(|| Instant::now() + HANDOVER_PERIOD);
+                }
+                continue;
+            }
+            () = sleep_until(handed_over.unwrap_or(next)), if handed_over.is_some() => {
+                handed_over = None;
+                pods.end_handover();
+            }
+        }
+        if gateway.is_synced {
+            next = next.min(Instant::now() + DEBOUNCE);
+        }
+    }
+}
+
+/// What the gateway has been told.
+struct GatewaySync {
+    admin: GatewayAdminApi,
+    /// Whether it knows everything but the newest changes.
+    is_synced: bool,
+    ready: Option<ReadyGuard>,
+    /// For the leader, which tells the registry.
+    declared: watch::Sender<DeclaredSnapshot>,
+    exported: watch::Sender<ExportedSnapshot>,
+}
+
+impl GatewaySync {
+    /// Tells what is new; how long until there is something to say again, if nothing changes.
+    async fn sync(&mut self, pods: &mut PodServices) -> Duration {
+        match self.try_sync(pods).await {
+            Ok(()) => {
+                self.is_synced = true;
+                drop(self.ready.take());
+                if let Some(services) = pods.declared() {
+                    self.declared.send_replace(Some(Arc::new(services)));
+                }
+                HEARTBEAT_INTERVAL
+            }
+            Err(error) => {
+                // a gateway that starts has no context yet, and one that has started anew has
+                // forgotten everything
+                if std::mem::take(&mut self.is_synced) && error.reason() != "assignments-unknown" {
+                    tracing::warn!(target: LOG_TARGET, %error, "cannot send service assignments to the gateway, retrying");
+                }
+                RETRY_DELAY
+            }
+        }
+    }
+
+    async fn try_sync(&mut self, pods: &mut PodServices) -> Result<(), GatewayAdminError> {
+        let changed_exports = pods.exports();
+        if let Some(exports) = &changed_exports {
+            self.exported.send_replace(Arc::new(exports.clone()));
+        }
+        if changed_exports.is_some() || !self.is_synced {
+            self.send_descriptions(pods.revision()).await?;
+        }
+        if self.is_synced {
+            let changes = pods.take_changes();
+            let nothing =
+                || AssignmentsRequest { revision: pods.revision(), ..AssignmentsRequest::default() };
+            return self.send(Method::PATCH, &changes.unwrap_or_else(nothing)).await;
+        }
+        let workloads: Vec<WorkloadInfo> = self.admin.get("/v1/workloads").await?;
+        pods.mark_meshed(workloads.iter().flat_map(|workload| &workload.services).map(String::as_str));
+        let all = pods.all_assignments();
+        self.send(Method::PUT, &all).await?;
+        tracing::info!(target: LOG_TARGET, pods = all.instances.len(), "sent all service assignments to the gateway");
+        Ok(())
+    }
+
+    /// Tells the gateway what linked clusters are to know.
+    async fn send_descriptions(&self, revision: u64) -> Result<(), GatewayAdminError> {
+        let exported = self.exported.borrow().clone();
+        let service = |(name, service): (&String, _)| Ok((name.clone(), serde_json::to_value(service)?));
+        let services = exported.iter().map(service).collect::<Result<_, serde_json::Error>>()?;
+        let described = DescriptionsRequest { revision, services };
+        self.admin.call::<serde_json::Value>(Method::PUT, DESCRIPTIONS_PATH, &described).await.map(drop)
+    }
+
+    async fn send(&self, method: Method, assignments: &AssignmentsRequest) -> Result<(), GatewayAdminError> {
+        self.admin.call::<serde_json::Value>(method, ASSIGNMENTS_PATH, assignments).await.map(drop)
+    }
+}

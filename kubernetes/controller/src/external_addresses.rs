@@ -1,0 +1,224 @@
+//! Where gateways of linked clusters reach the gateway of this pod.
+
+use crate::admin::{GatewayAdminApi, GatewayAdminError};
+use crate::install_scope::InstallScope;
+use anyhow::{Context, Result};
+use causeway_gateway::admin::api::AdvertiseRequest;
+use http::Method;
+use k8s_openapi::api::core::v1::{Node, Service};
+use kube::{Api, Client};
+use serde_json::Value;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "causeway_controller::external";
+
+/// How often it is looked whether the addresses are still the same.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How gateways are reached from outside of the Kubernetes cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum GatewayExposure {
+    /// At a port of the nodes that a Service for each gateway has.
+    NodePort,
+    /// At the overlay's port of the node that the pod runs on.
+    HostPort,
+    /// At the load balancer of a Service for each gateway.
+    LoadBalancer,
+    /// Not at all.
+    None,
+}
+
+/// The addresses of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum NodeAddressType {
+    /// `ExternalIP`
+    External,
+    /// `InternalIP`
+    Internal,
+}
+
+/// What is needed to find the addresses.
+#[derive(Clone)]
+pub(crate) struct ExternalAddresses {
+    pub(crate) client: Client,
+    pub(crate) install: InstallScope,
+    pub(crate) exposure: GatewayExposure,
+    /// The node of this pod.
+    pub(crate) node: String,
+    /// The overlay's port on the node, for [`GatewayExposure::HostPort`].
+    pub(crate) host_port: u16,
+    /// Which addresses of the node count, unless that is left to what it has.
+    pub(crate) node_address: Option<NodeAddressType>,
+}
+
+impl ExternalAddresses {
+    /// `HOST:PORT` of each address; none while there is none.
+    pub(crate) async fn addresses(&self) -> Result<Vec<String>> {
+        match self.exposure {
+            GatewayExposure::None => Ok(Vec::new()),
+            GatewayExposure::HostPort => {
+                let node = self.node().await?;
+                Ok(node_addresses(&node, self.node_address)
+                    .map(|host| host_and_port(host, self.host_port))
+                    .collect())
+            }
+            GatewayExposure::NodePort => {
+                let service = self.service().await?;
+                let port = overlay(&service).and_then(|port| u16::try_from(port.node_port?).ok());
+                let port =
+                    port.with_context(|| format!("the Service {} has no node port yet", self.install.pod))?;
+                let node = self.node().await?;
+                let served =
+                    node_addresses(&node, self.node_address).filter(|host| supports_family(&service, host));
+                Ok(served.map(|host| host_and_port(host, port)).collect())
+            }
+            GatewayExposure::LoadBalancer => Ok(load_balancer_addresses(&self.service().await?)),
+        }
+    }
+
+    async fn node(&self) -> Result<Node> {
+        let node = Api::<Node>::all(self.client.clone()).get(&self.node).await;
+        node.with_context(|| format!("asking for node {}", self.node))
+    }
+
+    /// Each gateway has a Service that is called as its pod.
+    async fn service(&self) -> Result<Service> {
+        let service = self.install.api::<Service>(&self.client).get(&self.install.pod).await;
+        service.with_context(|| format!("asking for Service {}", self.install.pod))
+    }
+
+    /// Tells the gateway its addresses as they change.
+    pub(crate) async fn advertise(self, admin: GatewayAdminApi) {
+        if self.exposure == GatewayExposure::None {
+            return;
+        }
+        let (mut is_missing, mut failed) = (false, false);
+        loop {
+            let update = async {
+                let link = self.addresses().await?;
+                let advertised = AdvertiseRequest { link };
+                admin.call::<Value>(Method::PUT, "/v1/advertised", &advertised).await?;
+                anyhow::Ok(advertised.link.is_empty())
+            };
+            match update.await {
+                Ok(is_empty) => {
+                    failed = false;
+                    if is_empty && !std::mem::replace(&mut is_missing, is_empty) {
+                        let at = self.install.pod.as_str();
+                        tracing::warn!(
+                            target: LOG_TARGET,
+                            at,
+                            "there is no address yet at which other clusters reach this gateway"
+                        );
+                    }
+                    is_missing = is_empty;
+                }
+                // a gateway that starts has no context yet
+                Err(error) if error.downcast_ref::<GatewayAdminError>().is_some() => {
+                    tracing::debug!(target: LOG_TARGET, "the gateway is not told its addresses: {error:#}");
+                }
+                Err(error) if !std::mem::replace(&mut failed, true) => {
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        "cannot find out where other clusters reach this gateway, retrying: {error:#}"
+                    );
+                }
+                Err(_) => {}
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+fn overlay(service: &Service) -> Option<k8s_openapi::api::core::v1::ServicePort> {
+    let ports = service.spec.as_ref()?.ports.as_ref()?;
+    ports.iter().find(|port| port.protocol.as_deref() == Some("UDP")).cloned()
+}
+
+/// The node's addresses of the kind that is `wanted`; its public ones, or else those of its network.
+fn node_addresses(node: &Node, wanted: Option<NodeAddressType>) -> impl Iterator<Item = &str> {
+    let addresses = node.status.as_ref().and_then(|status| status.addresses.as_deref()).unwrap_or_default();
+    let has = |kind: &str| addresses.iter().any(|address| address.type_ == kind);
+    let kind = match wanted {
+        Some(NodeAddressType::External) => "ExternalIP",
+        None if has("ExternalIP") => "ExternalIP",
+        Some(NodeAddressType::Internal) | None => "InternalIP",
+    };
+    addresses.iter().filter(move |address| address.type_ == kind).map(|address| address.address.as_str())
+}
+
+/// Whether the node ports of a Service are open at this address of a node: a Service may have one
+/// family only.
+fn supports_family(service: &Service, host: &str) -> bool {
+    let families = service.spec.as_ref().and_then(|spec| spec.ip_families.as_ref());
+    let family = if host.contains(':') { "IPv6" } else { "IPv4" };
+    families.is_none_or(|families| families.iter().any(|known| known == family))
+}
+
+fn load_balancer_addresses(service: &Service) -> Vec<String> {
+    let port = overlay(service).and_then(|port| u16::try_from(port.port).ok()).unwrap_or_default();
+    let ingress = service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
+    let address = |ingress: &k8s_openapi::api::core::v1::LoadBalancerIngress| {
+        let host = ingress.ip.as_deref().or(ingress.hostname.as_deref())?;
+        Some(host_and_port(host, port))
+    };
+    ingress.into_iter().flatten().filter_map(address).collect()
+}
+
+fn host_and_port(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn public_addresses_of_a_node_come_first() {
+        let node = |addresses: &[(&str, &str)]| -> Node {
+            let addresses: Vec<Value> =
+                addresses.iter().map(|(kind, address)| json!({ "type": kind, "address": address })).collect();
+            serde_json::from_value(json!({ "metadata": {}, "status": { "addresses": addresses } })).unwrap()
+        };
+        let of_node =
+            |node: &Node, wanted| super::node_addresses(node, wanted).map(str::to_owned).collect::<Vec<_>>();
+        let private = [("InternalIP", "10.0.0.1"), ("InternalIP", "fd00::1"), ("Hostname", "node-1")];
+        assert_eq!(of_node(&node(&private), None), ["10.0.0.1", "fd00::1"]);
+        assert!(of_node(&node(&private), Some(NodeAddressType::External)).is_empty());
+        let public = [("InternalIP", "10.0.0.1"), ("ExternalIP", "192.0.2.1")];
+        assert_eq!(of_node(&node(&public), None), ["192.0.2.1"]);
+        assert_eq!(of_node(&node(&public), Some(NodeAddressType::Internal)), ["10.0.0.1"]);
+        assert_eq!(
+            (host_and_port("10.0.0.1", 7), host_and_port("fd00::1", 7)),
+            ("10.0.0.1:7".into(), "[fd00::1]:7".into())
+        );
+    }
+
+    #[test]
+    fn node_ports_are_open_for_the_families_of_their_service() {
+        let service = |families: Value| -> Service {
+            serde_json::from_value(json!({ "metadata": {}, "spec": { "ipFamilies": families } })).unwrap()
+        };
+        let open = |service: &Service| ["10.0.0.1", "fd00::1"].map(|host| supports_family(service, host));
+        assert_eq!(open(&service(json!(["IPv4"]))), [true, false]);
+        assert_eq!(open(&service(json!(["IPv6"]))), [false, true]);
+        assert_eq!(open(&service(json!(["IPv4", "IPv6"]))), [true, true]);
+    }
+
+    #[test]
+    fn a_load_balancer_has_an_address_once_it_is_made() {
+        let service = |ingress: Value| -> Service {
+            let ports = json!([{ "port": 7443, "protocol": "TCP" }, { "port": 7443, "protocol": "UDP" }]);
+            serde_json::from_value(
+                json!({ "metadata": {}, "spec": { "ports": ports }, "status": { "loadBalancer": { "ingress": ingress } } }),
+            )
+            .unwrap()
+        };
+        assert!(load_balancer_addresses(&service(json!([]))).is_empty());
+        assert_eq!(
+            load_balancer_addresses(&service(json!([{ "hostname": "lb.example" }]))),
+            ["lb.example:7443"]
+        );
+    }
+}

@@ -1,0 +1,104 @@
+//! Removes gateways from the cluster whose pods are gone for good, or have started again without
+//! their data.
+
+use crate::admin::GatewayAdminApi;
+use crate::install_scope::InstallScope;
+use crate::leader::{LeaderContext, Reconcile};
+use anyhow::Result;
+use causeway_gateway::admin::api::GatewayDetail;
+use http::Method;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::ListParams;
+use kube::{Client, ResourceExt};
+use std::collections::BTreeSet;
+
+const LOG_TARGET: &str = "causeway_controller::members";
+
+/// How long a gateway without a pod must have been silent, in milliseconds.
+const MIN_SILENCE_MS: u64 = 10_000;
+
+pub(crate) struct GatewayRemovalReconciler {
+    client: Client,
+    install: InstallScope,
+    admin: GatewayAdminApi,
+    persistent: bool,
+}
+
+impl GatewayRemovalReconciler {
+    pub(crate) fn new(leader: &LeaderContext) -> Self {
+        let (client, install, admin) = (leader.client.clone(), leader.install.clone(), leader.admin.clone());
+        Self { client, install, admin, persistent: leader.persistent }
+    }
+}
+
+/// Those of `gateways` that will not come back, if these `pods` exist. With data that outlives
+/// pods, one without a pod may come back.
+fn old<'a>(gateways: &'a [GatewayDetail], pods: &BTreeSet<String>, persistent: bool) -> Vec<&'a str> {
+    let is_dead = |gateway: &GatewayDetail| gateway.alive == Some(false);
+    let is_silent =
+        |gateway: &GatewayDetail| gateway.heard_ms_ago.is_none_or(|silent| silent > MIN_SILENCE_MS);
+    let is_replaced = |old: &GatewayDetail| {
+        let same = |other: &&GatewayDetail| {
+            other.name == old.name && other.node != old.node && other.alive != Some(false)
+        };
+        old.name.is_some() && gateways.iter().any(|other| same(&other))
+    };
+    let has_no_pod = |gateway: &GatewayDetail| gateway.name.as_ref().is_some_and(|name| !pods.contains(name));
+    // two pods of one name never run at the same time, so nobody waits for the older one: without
+    // its vote the next loss may be one too many
+    let is_gone = |gateway: &&GatewayDetail| {
+        is_dead(gateway)
+            && (is_replaced(gateway) || (!persistent && has_no_pod(gateway) && is_silent(gateway)))
+    };
+    gateways.iter().filter(is_gone).map(|gateway| gateway.node.as_str()).collect()
+}
+
+impl Reconcile for GatewayRemovalReconciler {
+    async fn reconcile(&mut self) -> Result<()> {
+        let gateways: Vec<GatewayDetail> = self.admin.get("/v1/gateways").await?;
+        if gateways.iter().all(|gateway| gateway.alive != Some(false)) {
+            return Ok(());
+        }
+        let pods = self.install.api::<Pod>(&self.client).list_metadata(&ListParams::default()).await?;
+        let pods = pods.items.iter().map(ResourceExt::name_any).collect();
+        for node in old(&gateways, &pods, self.persistent) {
+            self.admin.send(Method::DELETE, &format!("/v1/gateways/{node}"), Vec::new()).await?;
+            tracing::info!(
+                target: LOG_TARGET,
+                node,
+                "removed a gateway from the registry: its pod was deleted or has lost its data"
+            );
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use serde_json::json;
+
+    pub(crate) fn gateway(node: &str, name: &str, alive: Option<bool>, silent: u64) -> GatewayDetail {
+        serde_json::from_value(json!({
+            "node": node, "name": name, "role": "gateway", "registry": "voter", "region": "r", "zone": "z",
+            "cluster_addrs": [], "link_addrs": [], "alive": alive, "rtt_us": null, "draining": false, "lag": null,
+            "attached": null, "packets_per_second": null, "release": null, "up_seconds": null, "heard_ms_ago": silent,
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn only_who_cannot_come_back_is_removed() {
+        let gateways = [
+            gateway("1", "gw-0", None, 0),
+            gateway("2", "gw-1", Some(false), 60_000),
+            gateway("3", "gw-1", Some(true), 0),
+            gateway("4", "gw-2", Some(false), 60_000),
+            gateway("5", "gw-3", Some(false), 60_000),
+            gateway("6", "gw-4", Some(false), 1_000),
+        ];
+        let pods = ["gw-0", "gw-1", "gw-2"].map(str::to_owned).into();
+        assert_eq!(old(&gateways, &pods, false), ["2", "5"], "gw-2 has a pod, which may be starting");
+        assert_eq!(old(&gateways, &pods, true), ["2"]);
+    }
+}

@@ -1,0 +1,83 @@
+//! Where this controller runs, and what its objects are called.
+
+use k8s_openapi::Resource as _;
+use k8s_openapi::api::core::v1::ServiceAccount;
+use k8s_openapi::api::rbac::v1::ClusterRole;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use kube::{Api, Client, Resource, ResourceExt};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fmt::Debug;
+
+/// The name under which the API server keeps what is changed here.
+pub(crate) const FIELD_MANAGER: &str = "causeway-controller";
+
+/// The namespace and the names of one installation.
+#[derive(Clone, Debug)]
+pub(crate) struct InstallScope {
+    pub(crate) namespace: String,
+    /// What every name begins with: `causeway` unless the chart says otherwise.
+    pub(crate) prefix: String,
+    /// The pod.
+    pub(crate) pod: String,
+}
+
+impl InstallScope {
+    /// `PREFIX-WHAT`
+    pub(crate) fn object_name(&self, what: &str) -> String {
+        format!("{}-{what}", self.prefix)
+    }
+
+    /// The service account of gateways and controllers.
+    pub(crate) fn service_account(&self) -> String {
+        self.object_name("gateway")
+    }
+
+    /// Objects of the installation's namespace.
+    pub(crate) fn api<K>(&self, client: &Client) -> Api<K>
+    where
+        K: Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>
+            + Clone
+            + DeserializeOwned
+            + Debug
+            + Serialize,
+    {
+        Api::namespaced(client.clone(), &self.namespace)
+    }
+
+    /// The owner of objects in other namespaces, which go when the installation does: its ClusterRole.
+    pub(crate) async fn cluster_owner(&self, client: &Client) -> kube::Result<OwnerReference> {
+        let name = format!("{}-{}", self.prefix, self.namespace);
+        let role = Api::<ClusterRole>::all(client.clone()).get_metadata(&name).await?;
+        Ok(OwnerReference {
+            api_version: ClusterRole::API_VERSION.to_owned(),
+            kind: ClusterRole::KIND.to_owned(),
+            name,
+            uid: role.uid().unwrap_or_default(),
+            ..OwnerReference::default()
+        })
+    }
+
+    /// The metadata of an object that goes when the installation does.
+    pub(crate) async fn owned_metadata(&self, client: &Client, name: String) -> kube::Result<ObjectMeta> {
+        let service_account = self.api::<ServiceAccount>(client).get(&self.service_account()).await?;
+        let owner = OwnerReference {
+            api_version: "v1".to_owned(),
+            kind: "ServiceAccount".to_owned(),
+            name: service_account.name_any(),
+            uid: service_account.uid().unwrap_or_default(),
+            ..OwnerReference::default()
+        };
+        let labels =
+            [("app.kubernetes.io/part-of", "causeway"), ("app.kubernetes.io/managed-by", FIELD_MANAGER)];
+        Ok(ObjectMeta {
+            name: Some(name),
+            namespace: Some(self.namespace.clone()),
+            owner_references: Some(vec![owner]),
+            labels: Some(
+                labels.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            ),
+            ..ObjectMeta::default()
+        })
+    }
+}

@@ -1,0 +1,148 @@
+//! Replaces pods that were made while the webhook was being installed: `helm install` does not wait
+//! for it, and whoever labels a namespace right after it would find pods without sidecars.
+
+use crate::install_scope::InstallScope;
+use crate::leader::{LeaderContext, Reconcile};
+use anyhow::{Context, Result};
+use causeway_inject::{INJECT, InjectionSettings, SIDECAR, inject_pod};
+use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
+use k8s_openapi::api::core::v1::{Namespace, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{EvictParams, ListParams, Patch, PatchParams};
+use kube::{Api, Client, ResourceExt};
+use serde_json::json;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const LOG_TARGET: &str = "causeway_controller::missed";
+
+/// Says on the webhook's configuration since when pods get sidecars.
+const SINCE_ANNOTATION: &str = "causeway.mesh/injects-since";
+/// How long the API server may take to call the webhook once it trusts it.
+const WEBHOOK_STARTUP_DELAY: Duration = Duration::from_secs(15);
+/// For how long it is tried to replace pods that a PodDisruptionBudget protects.
+const EVICTION_TIMEOUT: Duration = Duration::from_secs(300);
+/// Who makes another pod in place of one that is evicted.
+const OWNER_KINDS: [&str; 3] = ["ReplicaSet", "StatefulSet", "DaemonSet"];
+
+pub(crate) struct MissedInjectionReconciler {
+    client: Client,
+    install: InstallScope,
+    sidecar: InjectionSettings,
+    /// Since when the webhook can be called, by what this controller saw.
+    trusted: Option<Instant>,
+    is_done: bool,
+}
+
+impl MissedInjectionReconciler {
+    pub(crate) fn new(leader: &LeaderContext) -> Self {
+        let (client, install) = (leader.client.clone(), leader.install.clone());
+        Self { client, install, sidecar: leader.sidecar.clone(), trusted: None, is_done: false }
+    }
+
+    /// Pods that should have a sidecar and have none.
+    async fn without_sidecar(&self) -> Result<Vec<Pod>> {
+        let none = format!("!{SIDECAR},{INJECT}!=disabled");
+        let wanted = ListParams::default().labels(&format!("{INJECT}=enabled"));
+        let mut pods = Vec::new();
+        for namespace in Api::<Namespace>::all(self.client.clone()).list_metadata(&wanted).await? {
+            let api = Api::<Pod>::namespaced(self.client.clone(), &namespace.name_any());
+            pods.extend(api.list(&ListParams::default().labels(&none)).await?);
+        }
+        let by_label = ListParams::default().labels(&format!("!{SIDECAR},{INJECT}=enabled"));
+        pods.extend(Api::<Pod>::all(self.client.clone()).list(&by_label).await?);
+        Ok(pods)
+    }
+}
+
+/// Whether `pod` was made since `installed` and comes back with a sidecar when it is evicted.
+fn is_missed(pod: &Pod, installed: &Time, sidecar: &InjectionSettings) -> bool {
+    let owner = pod.owner_references().iter().find(|owner| owner.controller == Some(true));
+    let gets_one = || {
+        let pod = serde_json::to_value(pod).ok();
+        pod.is_some_and(|mut pod| matches!(inject_pod(&mut pod, "", sidecar), Ok(Ok(()))))
+    };
+    pod.creation_timestamp().is_some_and(|created| created.0 >= installed.0)
+        && pod.metadata.deletion_timestamp.is_none()
+        && owner.is_some_and(|owner| OWNER_KINDS.contains(&owner.kind.as_str()))
+        && gets_one()
+}
+
+impl Reconcile for MissedInjectionReconciler {
+    async fn reconcile(&mut self) -> Result<()> {
+        if self.is_done {
+            return Ok(());
+        }
+        let name = format!("{}-{}", self.install.prefix, self.install.namespace);
+        let api = Api::<MutatingWebhookConfiguration>::all(self.client.clone());
+        let Some(configuration) = api.get_opt(&name).await? else { return Ok(()) };
+        if configuration.annotations().contains_key(SINCE_ANNOTATION) {
+            self.is_done = true;
+            return Ok(());
+        }
+        let webhooks = configuration.webhooks.iter().flatten();
+        if !webhooks.clone().all(|webhook| webhook.client_config.ca_bundle.is_some()) {
+            return Ok(());
+        }
+        let trusted = *self.trusted.get_or_insert_with(Instant::now);
+        let installed =
+            configuration.creation_timestamp().context("the webhook's configuration has no time")?;
+        let mut is_refused = false;
+        for pod in
+            self.without_sidecar().await?.iter().filter(|pod| is_missed(pod, &installed, &self.sidecar))
+        {
+            let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+            let api = Api::<Pod>::namespaced(self.client.clone(), &namespace);
+            if let Err(error) = api.evict(&name, &EvictParams::default()).await {
+                tracing::debug!(target: LOG_TARGET, namespace, pod = name, %error, "a pod without a sidecar cannot be replaced yet");
+                is_refused = true;
+                continue;
+            }
+            tracing::info!(
+                target: LOG_TARGET,
+                namespace,
+                pod = name,
+                "a pod that was made before sidecars could be added is replaced"
+            );
+        }
+        if trusted.elapsed() > if is_refused { EVICTION_TIMEOUT } else { WEBHOOK_STARTUP_DELAY } {
+            let since =
+                json!({ "metadata": { "annotations": { SINCE_ANNOTATION: Timestamp::now().to_string() } } });
+            api.patch(&name, &PatchParams::default(), &Patch::Merge(since)).await?;
+            self.is_done = true;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::Value;
+
+    #[test]
+    fn only_pods_that_come_back_are_replaced() {
+        let installed = Time("2026-01-01T00:00:00Z".parse().unwrap());
+        let pod = |created: &str, owner: &str, more: &Value| -> Pod {
+            let owner = json!({ "apiVersion": "apps/v1", "kind": owner, "name": "x", "uid": "1", "controller": true });
+            let mut pod = json!({
+                "metadata": { "creationTimestamp": created, "ownerReferences": [owner], "annotations": {} },
+                "spec": { "containers": [{ "name": "app" }] },
+            });
+            for (key, value) in more.as_object().unwrap() {
+                pod[key].as_object_mut().unwrap().extend(value.as_object().unwrap().clone());
+            }
+            serde_json::from_value(pod).unwrap()
+        };
+        let is_missed = |pod: Pod| super::is_missed(&pod, &installed, &InjectionSettings::default());
+        let plain = json!({});
+        assert!(is_missed(pod("2026-01-01T00:00:05Z", "ReplicaSet", &plain)));
+        assert!(!is_missed(pod("2025-12-31T00:00:00Z", "ReplicaSet", &plain)));
+        assert!(!is_missed(pod("2026-01-01T00:00:05Z", "Job", &plain)));
+        let host = json!({ "spec": { "hostNetwork": true } });
+        assert!(!is_missed(pod("2026-01-01T00:00:05Z", "DaemonSet", &host)));
+        let disabled = json!({ "metadata": { "annotations": { INJECT: "disabled" } } });
+        assert!(!is_missed(pod("2026-01-01T00:00:05Z", "ReplicaSet", &disabled)));
+    }
+}

@@ -1,0 +1,186 @@
+//! The agent of a node: it installs the capture rules of pods, which need no privilege for them then.
+//!
+//! Each sidecar asks it before it starts (`causeway sidecar init --agent`). The address that the
+//! question comes from says whose network the rules are for, so a pod can only change its own.
+
+use anyhow::{Context, Result, bail, ensure};
+use axum::extract::{ConnectInfo, State};
+use axum::http::StatusCode;
+use axum::routing::post;
+use axum::{Json, Router};
+use causeway_runtime::{Tasks, bind_tcp};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use std::collections::HashSet;
+use std::fs::File;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+const LOG_TARGET: &str = "causeway_controller::agent";
+
+/// The port on which it listens at its node.
+pub(crate) const PORT: u16 = 7449;
+/// How many pods are set up at once.
+const MAX_CONCURRENT_INSTALLS: usize = 8;
+/// The most flags of a question.
+const MAX_FLAGS: usize = 256;
+/// What may be asked for; everything else is for whoever may change the host.
+const ALLOWED_FLAGS: [&str; 7] = [
+    "--capture=redirect",
+    "--uid=",
+    "--exclude-port=",
+    "--exclude-cidr=",
+    "--inbound=",
+    "--inbound-from=",
+    "--served-port=",
+];
+
+/// Serves pods of this node at `ip` until `tasks` end.
+pub(crate) async fn serve(ip: IpAddr, tasks: &Tasks) -> Result<()> {
+    let listener = bind_tcp("agent", "--pod-ips", SocketAddr::new(ip, PORT))?;
+    let router = Router::new()
+        .route("/capture", post(capture))
+        .with_state(Arc::new(Semaphore::new(MAX_CONCURRENT_INSTALLS)));
+    let listener = tokio::net::TcpListener::from_std(listener)?;
+    let service = router.into_make_service_with_connect_info::<SocketAddr>();
+    axum::serve(listener, service).with_graceful_shutdown(tasks.cancelled()).await?;
+    Ok(())
+}
+
+async fn capture(
+    State(permits): State<Arc<Semaphore>>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    Json(flags): Json<Vec<String>>,
+) -> Result<String, (StatusCode, String)> {
+    let failed = |status, error: anyhow::Error| (status, format!("{error:#}"));
+    validate_flags(&flags).map_err(|error| failed(StatusCode::BAD_REQUEST, error))?;
+    let _permit = permits.acquire().await;
+    let pod = peer.ip().to_canonical();
+    let installed = tokio::task::spawn_blocking(move || install(pod, &flags)).await;
+    let installed = installed.map_err(|error| failed(StatusCode::INTERNAL_SERVER_ERROR, error.into()))?;
+    match &installed {
+        Ok(_) => tracing::info!(target: LOG_TARGET, %pod, "capture rules installed"),
+        Err(error) => tracing::warn!(target: LOG_TARGET, %pod, "cannot install the capture rules: {error:#}"),
+    }
+    installed.map_err(|error| failed(StatusCode::INTERNAL_SERVER_ERROR, error))
+}
+
+fn validate_flags(flags: &[String]) -> Result<()> {
+    ensure!(flags.len() <= MAX_FLAGS, "{} flags, at most {MAX_FLAGS}", flags.len());
+    for flag in flags {
+        let is_known = ALLOWED_FLAGS
+            .iter()
+            .any(|known| if known.ends_with('=') { flag.starts_with(known) } else { flag == known });
+        ensure!(is_known, "{flag:?} cannot be asked of the agent: it takes {}", ALLOWED_FLAGS.join(", "));
+    }
+    Ok(())
+}
+
+/// Runs `causeway sidecar init` in the network of the pod with this address.
+fn install(pod: IpAddr, flags: &[String]) -> Result<String> {
+    let network = find_network_namespace(Path::new("/proc"), pod)?;
+    let network = File::open(&network).with_context(|| format!("opening {}", network.display()))?;
+    let flags = flags.to_vec();
+    // a thread of its own: it cannot be given back to the others from there
+    let run = std::thread::spawn(move || {
+        move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))
+            .context("entering the pod's network")?;
+        Command::new("causeway").args(["sidecar", "init"]).args(flags).output().context("running causeway")
+    });
+    let done = run.join().map_err(|_| anyhow::anyhow!("the thread in the pod's network panicked"))??;
+    let output =
+        format!("{}{}", String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
+    if !done.status.success() {
+        bail!("{}", output.trim());
+    }
+    Ok(output)
+}
+
+/// The network namespace that has this address, by the processes under `proc`.
+fn find_network_namespace(proc: &Path, ip: IpAddr) -> Result<PathBuf> {
+    let own = std::fs::read_link(proc.join("self/ns/net")).ok();
+    let mut seen = HashSet::new();
+    for process in std::fs::read_dir(proc)?.flatten() {
+        let path = process.path();
+        let is_process =
+            process.file_name().to_str().is_some_and(|name| name.bytes().all(|byte| byte.is_ascii_digit()));
+        // a process may end while it is looked at
+        let Some(name) = std::fs::read_link(path.join("ns/net")).ok().filter(|_| is_process) else {
+            continue;
+        };
+        if Some(&name) != own.as_ref() && seen.insert(name) && has_address(&path.join("net"), ip) {
+            return Ok(path.join("ns/net"));
+        }
+    }
+    bail!("no pod of this node has the address {ip}")
+}
+
+/// Whether a network, by its files under `net` (proc_net(5)), has this address.
+fn has_address(net: &Path, ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(ip) => {
+            let table = std::fs::read_to_string(net.join("fib_trie")).unwrap_or_default();
+            let mut lines = table.lines();
+            let leaf = format!("|-- {ip}");
+            while let Some(line) = lines.next() {
+                if line.trim() == leaf && lines.next().is_some_and(|next| next.trim() == "/32 host LOCAL") {
+                    return true;
+                }
+            }
+            false
+        }
+        IpAddr::V6(ip) => {
+            let table = std::fs::read_to_string(net.join("if_inet6")).unwrap_or_default();
+            table.lines().any(|line| parse_if_inet6_line(line) == Some(ip))
+        }
+    }
+}
+
+/// The address of a line of `if_inet6`: 32 hexadecimal digits.
+fn parse_if_inet6_line(line: &str) -> Option<Ipv6Addr> {
+    let digits = line.split_whitespace().next().filter(|digits| digits.len() == 32)?;
+    u128::from_str_radix(digits, 16).ok().map(Ipv6Addr::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_concerns_the_pod_can_be_asked_for() {
+        let flags =
+            |flags: &[&str]| validate_flags(&flags.iter().map(ToString::to_string).collect::<Vec<_>>());
+        flags(&["--capture=redirect", "--uid=1337", "--exclude-port=5432"]).unwrap();
+        for wrong in
+            ["--capture=vip", "--resolv-conf=/etc/passwd", "--unprivileged-ports", "--capture=redirect2", "x"]
+        {
+            assert!(flags(&[wrong]).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_network_is_found_by_its_address() {
+        let proc = tempfile::tempdir().unwrap();
+        let process = |id: &str, network: &str, address: &str| {
+            let path = proc.path().join(id);
+            std::fs::create_dir_all(path.join("ns")).unwrap();
+            std::fs::create_dir_all(path.join("net")).unwrap();
+            std::os::unix::fs::symlink(network, path.join("ns/net")).unwrap();
+            let trie = format!("Main:\n  +-- 0.0.0.0/0 3 0 5\n     |-- {address}\n        /32 host LOCAL\n");
+            std::fs::write(path.join("net/fib_trie"), trie).unwrap();
+            std::fs::write(path.join("net/if_inet6"), "fd000000000000000000000000000007 02 40 00 80 eth0\n")
+                .unwrap();
+        };
+        process("self", "net:[1]", "10.0.0.1");
+        process("12", "net:[1]", "10.0.0.1");
+        process("34", "net:[2]", "10.0.0.2");
+        let find = |ip: &str| find_network_namespace(proc.path(), ip.parse().unwrap());
+        assert_eq!(find("10.0.0.2").unwrap(), proc.path().join("34/ns/net"));
+        assert_eq!(find("fd00::7").unwrap(), proc.path().join("34/ns/net"));
+        assert!(find("10.0.0.1").is_err(), "the node's own network is nobody's");
+        assert!(find("10.0.0.20").is_err());
+    }
+}

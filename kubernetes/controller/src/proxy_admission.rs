@@ -1,0 +1,66 @@
+//! Lets the proxies of the installation serve what is exported, in place of pods that have no sidecar.
+
+use crate::admin::GatewayAdminApi;
+use crate::attestor::{POD_ATTESTOR, PROXY_ATTESTOR};
+use crate::install_scope::InstallScope;
+use crate::leader::LeaderContext;
+use anyhow::Result;
+use causeway_gateway::admin::api::{API_VERSION, ApplyResponse, ResourceDocument};
+use http::Method;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How many services the attestor names together.
+const SERVICES_PER_RULE: usize = 64;
+/// How often the keys of service accounts are looked at again.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(crate) struct ProxyAdmission {
+    install: InstallScope,
+    admin: GatewayAdminApi,
+    /// The attestor as it was applied last.
+    applied: Option<Value>,
+    /// The services then, and when it was looked at.
+    admitted: Option<(BTreeSet<String>, Instant)>,
+}
+
+impl ProxyAdmission {
+    pub(crate) fn new(leader: &LeaderContext) -> Self {
+        Self { install: leader.install.clone(), admin: leader.admin.clone(), applied: None, admitted: None }
+    }
+
+    /// Lets them serve these `services` and no others.
+    pub(crate) async fn admit(&mut self, services: &BTreeSet<String>) -> Result<()> {
+        if self
+            .admitted
+            .as_ref()
+            .is_some_and(|(known, at)| known == services && at.elapsed() < REFRESH_INTERVAL)
+        {
+            return Ok(());
+        }
+        let own: ResourceDocument = self.admin.get(&format!("/v1/resources/attestor/{POD_ATTESTOR}")).await?;
+        let names: Vec<&String> = services.iter().collect();
+        let may_serve = |services: &[&String]| {
+            let account = self.install.object_name("proxy");
+            json!({ "namespace": self.install.namespace, "serviceAccount": account, "services": services })
+        };
+        // without any it may still join
+        let allow: Vec<Value> = match names.as_slice() {
+            [] => vec![may_serve(&[])],
+            services => services.chunks(SERVICES_PER_RULE).map(may_serve).collect(),
+        };
+        let document = json!({
+            "apiVersion": API_VERSION, "kind": "Attestor", "metadata": { "name": PROXY_ATTESTOR },
+            "spec": { "kubernetes": own.spec.get("kubernetes"), "allow": allow },
+        });
+        if self.applied.as_ref() != Some(&document) {
+            let _: ApplyResponse =
+                self.admin.call(Method::POST, "/v1/apply", &json!({ "documents": [document] })).await?;
+            self.applied = Some(document);
+        }
+        self.admitted = Some((services.clone(), Instant::now()));
+        Ok(())
+    }
+}

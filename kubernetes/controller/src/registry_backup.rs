@@ -1,0 +1,54 @@
+//! A copy of the registry in a Secret, from which the first gateway starts when all gateways have
+//! lost their disks.
+
+use crate::admin::GatewayAdminApi;
+use crate::leader::{LeaderContext, Reconcile};
+use crate::secrets::SecretStore;
+use anyhow::{Result, ensure};
+use causeway_gateway::admin::api::StatusResponse;
+use http::Method;
+
+/// The Secret, and its key with the copy.
+pub(crate) const SECRET: &str = "state";
+pub(crate) const REGISTRY: &str = "registry";
+/// The key that seals the certificate authority's key; all gateways have it.
+pub(crate) const SEAL_KEY: &str = "seal.key";
+/// What a Secret can hold, with room for the key.
+const MAX_BACKUP_BYTES: usize = (1 << 20) - 4096;
+
+pub(crate) struct BackupReconciler {
+    admin: GatewayAdminApi,
+    secrets: SecretStore,
+    /// The revision that was copied last.
+    saved_revision: Option<u64>,
+}
+
+impl BackupReconciler {
+    pub(crate) fn new(leader: &LeaderContext) -> Self {
+        let secrets = SecretStore::new(&leader.client, &leader.install);
+        Self { admin: leader.admin.clone(), secrets, saved_revision: None }
+    }
+}
+
+impl Reconcile for BackupReconciler {
+    async fn reconcile(&mut self) -> Result<()> {
+        let revision = self.admin.get::<StatusResponse>("/v1/status").await?.registry.revision;
+        if self.saved_revision == Some(revision) {
+            return Ok(());
+        }
+        let backup = self.admin.send(Method::GET, "/v1/backup", Vec::new()).await?;
+        ensure!(
+            backup.len() <= MAX_BACKUP_BYTES,
+            "the registry has {} bytes, and a Secret holds at most {MAX_BACKUP_BYTES}: give gateways persistent volumes (storage.size)",
+            backup.len()
+        );
+        let stored = self.secrets.get(SECRET).await?;
+        let seal_key = stored.as_ref().and_then(|stored| stored.get(SEAL_KEY)).map(<[u8]>::to_vec);
+        let data = [(REGISTRY, Some(backup.to_vec())), (SEAL_KEY, seal_key)];
+        let data = data.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect();
+        if self.secrets.put(SECRET, stored, data).await? {
+            self.saved_revision = Some(revision);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,83 @@
+//! Which documents of the registry stand there because of an object of Kubernetes: only these end with
+//! one. What operators apply by themselves is left alone.
+
+use super::translate::DocumentId;
+use crate::install_scope::{FIELD_MANAGER, InstallScope};
+use anyhow::Result;
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::Client;
+use kube::api::{Patch, PatchParams};
+use std::collections::BTreeMap;
+
+/// The ConfigMap, and its key: a line for each document, with the kind of objects that it comes from.
+const RECORD: &str = "documents";
+const KEY: &str = "documents";
+
+/// Documents, each with the plural of the kind that it comes from.
+pub(super) type DocumentOrigins = BTreeMap<DocumentId, String>;
+
+pub(super) struct OwnershipRecord {
+    client: Client,
+    install: InstallScope,
+    cached: Option<DocumentOrigins>,
+}
+
+impl OwnershipRecord {
+    pub(super) fn new(client: Client, install: InstallScope) -> Self {
+        Self { client, install, cached: None }
+    }
+
+    pub(super) async fn read(&mut self) -> Result<DocumentOrigins> {
+        if let Some(cached) = &self.cached {
+            return Ok(cached.clone());
+        }
+        let record =
+            self.install.api::<ConfigMap>(&self.client).get_opt(&self.install.object_name(RECORD)).await?;
+        let text = record.and_then(|record| record.data?.remove(KEY)).unwrap_or_default();
+        Ok(self.cached.insert(parse(&text)).clone())
+    }
+
+    /// Makes it so if it is not.
+    pub(super) async fn write(&mut self, origins: DocumentOrigins) -> Result<()> {
+        if self.cached.as_ref() == Some(&origins) {
+            return Ok(());
+        }
+        let name = self.install.object_name(RECORD);
+        let metadata = self.install.owned_metadata(&self.client, name.clone()).await?;
+        let data = Some([(KEY.to_owned(), serialize(&origins))].into());
+        let record = ConfigMap { metadata, data, ..ConfigMap::default() };
+        let api = self.install.api::<ConfigMap>(&self.client);
+        api.patch(&name, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(&record)).await?;
+        self.cached = Some(origins);
+        Ok(())
+    }
+}
+
+fn parse(text: &str) -> DocumentOrigins {
+    let line = |line: &str| {
+        let mut words = line.split(' ').map(str::to_owned);
+        let (origin, kind, name) = (words.next()?, words.next()?, words.next()?);
+        Some((DocumentId { kind, name }, origin))
+    };
+    text.lines().filter_map(line).collect()
+}
+
+fn serialize(origins: &DocumentOrigins) -> String {
+    origins.iter().map(|(id, origin)| format!("{origin} {} {}\n", id.kind, id.name)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_written_is_read_back() {
+        let id = |kind: &str, name: &str| DocumentId { kind: kind.to_owned(), name: name.to_owned() };
+        let origins = DocumentOrigins::from([
+            (id("Export", "orders.shop"), "serviceexports".to_owned()),
+            (id("Route", "a-http.shop"), "httproutes".to_owned()),
+        ]);
+        assert_eq!(parse(&serialize(&origins)), origins);
+        assert_eq!(parse(""), DocumentOrigins::new());
+    }
+}

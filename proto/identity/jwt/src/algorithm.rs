@@ -1,0 +1,68 @@
+//! The algorithms of signatures, none of them symmetric.
+
+use aws_lc_rs::signature::{self, EcdsaVerificationAlgorithm, RsaParameters};
+
+/// How a key signs (RFC 7518 section 3.1, RFC 8037 section 3.1).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum JwsAlgorithm {
+    Rs256,
+    Rs384,
+    Rs512,
+    Ps256,
+    Ps384,
+    Ps512,
+    Es256,
+    Es384,
+    Ed25519,
+}
+
+impl JwsAlgorithm {
+    /// The algorithms of an RSA key, which says `alg`: one that says none may sign with any of them (RFC 7517 section 4.4).
+    pub(crate) fn for_rsa_key(alg: Option<&str>) -> impl Iterator<Item = Self> {
+        let all = [Self::Rs256, Self::Rs384, Self::Rs512, Self::Ps256, Self::Ps384, Self::Ps512];
+        all.into_iter().filter(move |algorithm| alg.is_none_or(|alg| algorithm.has_name(alg)))
+    }
+
+    /// Whether it is what a token or key calls `alg`.
+    pub(crate) fn has_name(self, alg: &str) -> bool {
+        // RFC 9864 gave EdDSA with this curve a name of its own
+        alg == self.name() || (self == Self::Ed25519 && alg == "Ed25519")
+    }
+
+    /// Its name in tokens.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Rs256 => "RS256",
+            Self::Rs384 => "RS384",
+            Self::Rs512 => "RS512",
+            Self::Ps256 => "PS256",
+            Self::Ps384 => "PS384",
+            Self::Ps512 => "PS512",
+            Self::Es256 => "ES256",
+            Self::Es384 => "ES384",
+            Self::Ed25519 => "EdDSA",
+        }
+    }
+
+    /// How it is checked, if it is one of RSA.
+    pub(crate) fn rsa(self) -> Option<&'static RsaParameters> {
+        match self {
+            Self::Rs256 => Some(&signature::RSA_PKCS1_2048_8192_SHA256),
+            Self::Rs384 => Some(&signature::RSA_PKCS1_2048_8192_SHA384),
+            Self::Rs512 => Some(&signature::RSA_PKCS1_2048_8192_SHA512),
+            Self::Ps256 => Some(&signature::RSA_PSS_2048_8192_SHA256),
+            Self::Ps384 => Some(&signature::RSA_PSS_2048_8192_SHA384),
+            Self::Ps512 => Some(&signature::RSA_PSS_2048_8192_SHA512),
+            Self::Es256 | Self::Es384 | Self::Ed25519 => None,
+        }
+    }
+
+    /// How it is checked, and the bytes of a coordinate, if it is one of elliptic curves with points of two coordinates.
+    pub(crate) fn ecdsa(self) -> Option<(&'static EcdsaVerificationAlgorithm, usize)> {
+        match self {
+            Self::Es256 => Some((&signature::ECDSA_P256_SHA256_FIXED, 32)),
+            Self::Es384 => Some((&signature::ECDSA_P384_SHA384_FIXED, 48)),
+            _ => None,
+        }
+    }
+}

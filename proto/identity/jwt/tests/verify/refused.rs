@@ -1,0 +1,128 @@
+//! Tokens that are refused, each for its own reason.
+
+use super::{claims, issuer};
+use crate::signer::{NOW, Signer, sign, text, token};
+use causeway_jwt::{JwtError, MAX_TOKEN_LEN};
+use serde_json::{Value, json};
+
+/// Why a token with these claims is refused that the issuer's own key signed.
+fn refusal(change: impl FnOnce(&mut Value)) -> JwtError {
+    let ann = Signer::p256("one");
+    let mut claims = claims();
+    change(&mut claims);
+    issuer(&[&ann]).verify(&token(&ann, &claims), NOW).unwrap_err()
+}
+
+fn without(claim: &str) -> JwtError {
+    refusal(|claims| drop(claims.as_object_mut().unwrap().remove(claim)))
+}
+
+#[test]
+fn a_claim_that_is_missing_is_named() {
+    for claim in ["iss", "exp", "aud"] {
+        assert!(matches!(without(claim), JwtError::Claim { claim: named, .. } if named == claim), "{claim}");
+    }
+}
+
+/// Else a text in the place of a time would make a token valid for ever.
+#[test]
+fn a_claim_of_the_wrong_kind_is_not_one_that_is_missing() {
+    for (claim, value) in [
+        ("exp", json!("never")),
+        ("exp", json!(null)),
+        ("exp", json!(-5)),
+        ("nbf", json!("1")),
+        ("iss", json!(["https://login.example"])),
+        ("aud", json!([1])),
+        ("aud", json!({ "ours": 1 })),
+        ("sub", json!(7)),
+    ] {
+        let error = refusal(|claims| claims[claim] = value);
+        assert!(matches!(error, JwtError::Claim { claim: named, .. } if named == claim), "{claim}: {error}");
+    }
+}
+
+#[test]
+fn another_issuer_or_audience_is_named() {
+    let error = refusal(|claims| claims["iss"] = json!("https://evil.example"));
+    assert_eq!(
+        error.to_string(),
+        r#"the token is of the issuer "https://evil.example", not of "https://login.example""#
+    );
+    let error = refusal(|claims| claims["aud"] = json!(["theirs"]));
+    assert_eq!(error.to_string(), r#"the token is for "theirs", and must be for one of ["ours"]"#);
+}
+
+#[test]
+fn a_key_of_another_is_not_the_issuers() {
+    let (ann, eve) = (Signer::p256("one"), Signer::p256("one"));
+    let forged = token(&eve, &claims());
+    let error = issuer(&[&ann]).verify(&forged, NOW).unwrap_err();
+    assert_eq!(error, JwtError::BadSignature);
+
+    let unknown = token(&Signer::p256("two"), &claims());
+    let error = issuer(&[&ann]).verify(&unknown, NOW).unwrap_err();
+    assert_eq!(error, JwtError::UnknownKey { kid: "two".into() });
+}
+
+/// The public key as the secret of a symmetric signature, and no signature at all (RFC 8725 section 2.1).
+#[test]
+fn the_token_does_not_choose_the_algorithm() {
+    let all = Signer::all();
+    let issuer = issuer(&all.iter().collect::<Vec<_>>());
+    for signer in &all {
+        for alg in ["none", "None", "HS256", "HS512", "ES512", ""] {
+            let forged = sign(signer, &json!({ "alg": alg, "kid": signer.jwk["kid"] }), &claims());
+            let error = issuer.verify(&forged, NOW).unwrap_err();
+            assert!(matches!(error, JwtError::WrongAlgorithm { .. }), "{alg} for {}: {error}", signer.alg);
+        }
+    }
+    let unsigned = format!("{}.{}.", text(br#"{"alg":"none"}"#), text(claims().to_string().as_bytes()));
+    assert!(matches!(issuer.verify(&unsigned, NOW), Err(JwtError::WrongAlgorithm { .. })));
+}
+
+/// One key, published for PS256: what it signed with RS256 is not of that kind, whatever the header says.
+#[test]
+fn a_key_signs_with_one_algorithm() {
+    let all = Signer::all();
+    let named = |alg| all.iter().find(|signer| signer.alg == alg).unwrap();
+    let (pss, pkcs1) = (named("PS256"), named("RS256"));
+    let mixed = sign(pkcs1, &json!({ "alg": "PS256", "kid": "PS256" }), &claims());
+    assert_eq!(issuer(&[pss]).verify(&mixed, NOW), Err(JwtError::BadSignature));
+    let honest = sign(pkcs1, &json!({ "alg": "RS256", "kid": "PS256" }), &claims());
+    assert!(matches!(issuer(&[pss]).verify(&honest, NOW), Err(JwtError::WrongAlgorithm { .. })));
+}
+
+#[test]
+fn what_is_no_token_is_said_to_be_none() {
+    let ann = Signer::p256("one");
+    let issuer = issuer(&[&ann]);
+    let good = token(&ann, &claims());
+    let critical = sign(&ann, &json!({ "alg": "ES256", "crit": ["b64"], "b64": false }), &claims());
+    let encrypted = "e30.AAAA.AAAA.AAAA.AAAA";
+    let padded = format!("{good}=");
+    for text in ["", "a", "a.b", "..", "Bearer a.b.c", encrypted, &padded, &critical] {
+        let error = issuer.verify(text, NOW).unwrap_err();
+        assert_eq!(error.reason(), "no-token", "{text}: {error}");
+    }
+    let long = issuer.verify(&"a".repeat(MAX_TOKEN_LEN + 1), NOW).unwrap_err();
+    assert_eq!(long, JwtError::TooLong { length: MAX_TOKEN_LEN + 1 });
+}
+
+#[test]
+fn no_error_shows_the_signature() {
+    let (ann, eve) = (Signer::p256("one"), Signer::p256("one"));
+    let issuer = issuer(&[&ann]);
+    let good = token(&ann, &claims());
+    let signature = good.rsplit('.').next().unwrap();
+    let errors = [
+        issuer.verify(&good, NOW + 1000).unwrap_err(),
+        issuer.verify(&good, 0).err().unwrap_or(JwtError::BadSignature),
+        issuer.verify(&token(&eve, &claims()), NOW).unwrap_err(),
+        issuer.verify(&format!("x{good}"), NOW).unwrap_err(),
+        issuer.verify(&format!("{good}!"), NOW).unwrap_err(),
+    ];
+    for error in errors {
+        assert!(!format!("{error} {error:?}").contains(signature), "{error}");
+    }
+}

@@ -1,0 +1,329 @@
+//! The pieces of text that routes are made of, each with its rule.
+
+use crate::ParseError;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+/// A kind of text: `$read` gives what is kept of it, or nothing when it breaks `$rule`.
+macro_rules! text {
+    ($(#[$doc:meta])* $name:ident, $what:literal, $read:expr, $rule:literal) => {
+        $(#[$doc])*
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[serde(try_from = "String", into = "String")]
+        pub struct $name(Arc<str>);
+
+        impl $name {
+            /// The text.
+            pub fn as_str(&self) -> &str {
+                &self.0
+            }
+        }
+
+        impl FromStr for $name {
+            type Err = ParseError;
+
+            fn from_str(s: &str) -> Result<Self, ParseError> {
+                let read: fn(&str) -> Option<String> = $read;
+                read(s).map(|text| Self(text.into())).ok_or_else(|| ParseError::new($what, s, $rule))
+            }
+        }
+
+        impl TryFrom<String> for $name {
+            type Error = ParseError;
+
+            fn try_from(s: String) -> Result<Self, ParseError> {
+                s.parse()
+            }
+        }
+
+        impl From<$name> for String {
+            fn from(text: $name) -> Self {
+                text.as_str().to_owned()
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.pad(self.as_str())
+            }
+        }
+
+        impl fmt::Debug for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                write!(f, concat!(stringify!($name), "({:?})"), self.as_str())
+            }
+        }
+    };
+}
+
+text!(
+    /// An absolute path in its normal form, without a query: it is compared with paths that were brought into that form, so any
+    /// other would never match.
+    AbsolutePath,
+    "path",
+    |s| is_normal_path(s).then(|| s.to_owned()),
+    "write a path from / on, at most 1024 characters, without ?, #, //, /. or /.., and with % (two upper-case digits) only before \
+     what has to be escaped"
+);
+text!(
+    /// A regular expression. It matches a whole value, not a part of it. Whether it is one is seen when the route is compiled.
+    Pattern,
+    "regular expression",
+    |s| (is_short(s, 1024) && !s.chars().any(char::is_control)).then(|| s.to_owned()),
+    "write 1 to 1024 characters without control characters"
+);
+text!(
+    /// The name of a header, kept in lower case (RFC 9110 section 5.1).
+    HeaderKey,
+    "header name",
+    |s| is_token(s).then(|| s.to_ascii_lowercase()),
+    "write 1 to 256 letters, digits and any of !#$%&'*+-.^_`|~"
+);
+text!(
+    /// The name of a header that a route may change.
+    ///
+    /// Headers that frame the message, name its host or say who sent it are not among them: a route could smuggle requests or lend
+    /// identities with them.
+    EditableHeader,
+    "header to change",
+    |s| (is_token(s) && is_editable(&s.to_ascii_lowercase())).then(|| s.to_ascii_lowercase()),
+    "headers that frame the message (connection, content-length, te, trailer, transfer-encoding, upgrade, ...), host (use \
+     urlRewrite.hostname), x-forwarded-client-cert and causeway-* belong to the mesh; name another one"
+);
+text!(
+    /// The value of a header: printable ASCII, so that it can end neither the header nor the message.
+    HeaderText,
+    "header value",
+    |s| (s.len() <= 4096 && s.bytes().all(|b| b == b'\t' || (b' '..=b'~').contains(&b))).then(|| s.to_owned()),
+    "write at most 4096 printable ASCII characters"
+);
+text!(
+    /// The name of a query parameter, as it is after decoding.
+    QueryKey,
+    "query parameter",
+    |s| is_short(s, 256).then(|| s.to_owned()),
+    "write 1 to 256 characters"
+);
+text!(
+    /// The name of a cookie (RFC 6265 section 4.1.1).
+    CookieKey,
+    "cookie name",
+    |s| is_token(s).then(|| s.to_owned()),
+    "write 1 to 256 letters, digits and any of !#$%&'*+-.^_`|~"
+);
+text!(
+    /// An HTTP method. Methods are case-sensitive (RFC 9110 section 9.1).
+    HttpMethod,
+    "method",
+    |s| (s.len() <= 32 && is_token(s) && !s.bytes().any(|b| b.is_ascii_lowercase())).then(|| s.to_owned()),
+    "write it in upper case, for example GET"
+);
+text!(
+    /// A method that scripts may use, or `*` for all.
+    CorsMethod,
+    "method",
+    |s| (s == "*" || s.parse::<HttpMethod>().is_ok()).then(|| s.to_owned()),
+    "write it in upper case, for example PUT, or * for all"
+);
+text!(
+    /// Where scripts come from (RFC 6454): a scheme, a host and a port, if it is not the usual one. `*` at the start of the host stands for
+    /// any letters, and alone for all origins.
+    OriginPattern,
+    "origin",
+    |s| is_origin(s).then(|| s.to_owned()),
+    "write * for all, or a scheme and a host in lower case, and perhaps a port: https://shop.example, https://*.shop.example:8443"
+);
+text!(
+    /// The name of a gRPC service with its package, or of a method.
+    GrpcName,
+    "gRPC name",
+    |s| (is_short(s, 1024) && s.bytes().all(|b| b.is_ascii_alphanumeric() || b"._".contains(&b))).then(|| s.to_owned()),
+    "write the name as the .proto file has it, for example shop.v1.Orders"
+);
+text!(
+    /// The name of a host, in lower case.
+    Hostname,
+    "host name",
+    |s| is_host(s).then(|| s.to_owned()),
+    "write DNS labels with dots between them, in lower case, at most 253 characters, no address and no port"
+);
+text!(
+    /// A host name, or `*.` and the end of host names: `*.example.com` matches `a.example.com` and `a.b.example.com`, not
+    /// `example.com`.
+    HostPattern,
+    "host name",
+    |s| is_host(s.strip_prefix("*.").unwrap_or(s)).then(|| s.to_owned()),
+    "write DNS labels with dots between them, in lower case, at most 253 characters, no address and no port; * may stand for the \
+     first ones"
+);
+
+impl HostPattern {
+    /// What hosts end with, with its dot, if it stands for more than one.
+    pub fn wildcard_suffix(&self) -> Option<&str> {
+        self.0.strip_prefix('*')
+    }
+}
+
+impl OriginPattern {
+    /// Whether scripts from `origin` are among them.
+    pub fn matches(&self, origin: &str) -> bool {
+        let Some((scheme, host, port)) = origin_parts(&self.0) else { return *self.0 == *"*" };
+        let Some((given, from, at)) = origin_parts(origin) else { return false };
+        let host = match host.strip_prefix('*') {
+            Some(end) => from.len() > end.len() && from.ends_with(end),
+            None => from == host,
+        };
+        scheme == given && port == at && host
+    }
+}
+
+/// The scheme, host and port of an origin.
+fn origin_parts(s: &str) -> Option<(&str, &str, u16)> {
+    let (scheme, rest) = s.split_once("://")?;
+    let default_port = match scheme {
+        "http" => 80,
+        "https" => 443,
+        _ => return None,
+    };
+    // the colons of an IPv6 address stand in brackets
+    match rest.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
+        Some((host, port)) => Some((scheme, host, port.parse().ok()?)),
+        None => Some((scheme, rest, default_port)),
+    }
+}
+
+fn is_origin(s: &str) -> bool {
+    let host = |host: &str| {
+        let address = host.parse::<std::net::Ipv4Addr>().is_ok();
+        host == "*" || address || is_host(host.strip_prefix("*.").unwrap_or(host))
+    };
+    s == "*" || origin_parts(s).is_some_and(|(_, name, port)| port > 0 && host(name))
+}
+
+fn is_short(s: &str, max: usize) -> bool {
+    (1..=max).contains(&s.len())
+}
+
+fn is_token(s: &str) -> bool {
+    is_short(s, 256) && s.bytes().all(|b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b))
+}
+
+fn is_editable(name: &str) -> bool {
+    const FRAMING: [&str; 10] = [
+        "connection",
+        "content-length",
+        "host",
+        "keep-alive",
+        "proxy-connection",
+        "te",
+        "trailer",
+        "transfer-encoding",
+        "upgrade",
+        "x-forwarded-client-cert",
+    ];
+    !FRAMING.contains(&name) && !name.starts_with("causeway-")
+}
+
+fn is_host(s: &str) -> bool {
+    let label = |label: &str| {
+        let plain = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+        let bytes = label.as_bytes();
+        is_short(label, 63)
+            && bytes.iter().all(|b| plain(b) || *b == b'-')
+            && bytes.first().is_some_and(plain)
+            && bytes.last().is_some_and(plain)
+    };
+    let address = s.rsplit('.').next().is_some_and(|last| last.bytes().all(|b| b.is_ascii_digit()));
+    s.len() <= 253 && s.split('.').all(label) && !address
+}
+
+/// RFC 3986 section 6.2.2, and no empty segment.
+fn is_normal_path(s: &str) -> bool {
+    let plain = |b: u8| b.is_ascii_alphanumeric() || b"/-._~!$&'()*+,;=:@%".contains(&b);
+    let segments = s.strip_prefix('/').is_some_and(|rest| {
+        let last = rest.split('/').count() - 1;
+        rest.split('/').enumerate().all(|(at, segment)| match segment {
+            "" => at == last,
+            "." | ".." => false,
+            _ => true,
+        })
+    });
+    segments && s.len() <= 1024 && s.bytes().all(plain) && s.split('%').skip(1).all(is_needed_escape)
+}
+
+/// Whether `rest`, which follows a `%`, begins with the code of a character that cannot stand for itself.
+fn is_needed_escape(rest: &str) -> bool {
+    let digits = rest
+        .get(..2)
+        .filter(|digits| digits.bytes().all(|b| b.is_ascii_digit() || (b'A'..=b'F').contains(&b)));
+    let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
+    byte.is_some_and(|b| !b.is_ascii_alphanumeric() && !b.is_ascii_control() && !b"-._~/\\".contains(&b))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check<T: FromStr<Err = ParseError> + fmt::Display>(good: &[&str], bad: &[&str]) {
+        for text in good {
+            assert_eq!(text.parse::<T>().unwrap().to_string(), *text);
+        }
+        for text in bad {
+            assert!(text.parse::<T>().is_err(), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn each_kind_of_text_has_its_rule() {
+        let long = format!("/{}", "a".repeat(1024));
+        check::<AbsolutePath>(
+            &["/", "/a", "/a/", "/a/b.c", "/a%20b", "/%C3%A4", "/a..b", "/...", "/@x:y"],
+            &[
+                "", "a", "//", "/a//b", "/.", "/..", "/a/./b", "/a/..", "/a?b", "/a#b", "/a b", "/%2f",
+                "/%5C", "/%00", "/%2F", "/%7E", "/%c3", "/%", "/%4", "/ä", &long,
+            ],
+        );
+        check::<Pattern>(&["/a/[0-9]+", "ä"], &["", "a\nb"]);
+        check::<HeaderKey>(&["x-user"], &["", "x user", "x:y", "ä"]);
+        check::<EditableHeader>(
+            &["x-user", "via"],
+            &["Host", "content-length", "Transfer-Encoding", "causeway-reason", "x-forwarded-client-cert"],
+        );
+        check::<HeaderText>(&["", "a b\tc"], &["a\r\nb", "a\0", "ä"]);
+        check::<HttpMethod>(&["GET", "PROPFIND"], &["", "get", "G T"]);
+        check::<GrpcName>(&["shop.v1.Orders", "Get_It"], &["", "a/b", "a b"]);
+        check::<Hostname>(&["a", "a.b-c.d"], &["", "A.b", "*.b", "10.0.0.1", "a:80", "a..b", "-a", "a_b"]);
+        check::<HostPattern>(&["a.b", "*.b"], &["*", "*b", "a.*", "*.*.b", "*.", "*.1"]);
+        check::<CorsMethod>(&["*", "PUT"], &["", "put", "P T"]);
+        check::<OriginPattern>(
+            &["*", "http://a", "https://a.b:8443", "https://*.a.b", "https://*", "http://10.0.0.1:80"],
+            &["", "a.b", "ftp://a", "https://", "https://A.b", "https://a.b/", "https://a:0", "https://a.*"],
+        );
+    }
+
+    #[test]
+    fn an_origin_is_compared_by_scheme_host_and_port() {
+        for (pattern, good, bad) in [
+            ("*", "https://a", None),
+            ("https://a.b", "https://a.b:443", Some("http://a.b")),
+            ("http://a.b:8080", "http://a.b:8080", Some("http://a.b")),
+            ("https://*.a.b", "https://x.y.a.b", Some("https://a.b")),
+            ("https://*.a.b", "https://x.a.b", Some("https://xa.b")),
+            ("https://*", "https://x.a.b", Some("http://x.a.b")),
+            ("https://*", "https://x", Some("null")),
+        ] {
+            let pattern: OriginPattern = pattern.parse().unwrap();
+            assert!(pattern.matches(good), "{pattern} {good}");
+            assert!(bad.is_none_or(|bad| !pattern.matches(bad)), "{pattern} {bad:?}");
+        }
+    }
+
+    #[test]
+    fn header_names_are_kept_in_lower_case() {
+        assert_eq!("X-User".parse::<HeaderKey>().unwrap().as_str(), "x-user");
+        assert_eq!("*.a.b".parse::<HostPattern>().unwrap().wildcard_suffix(), Some(".a.b"));
+        assert_eq!("a.b".parse::<HostPattern>().unwrap().wildcard_suffix(), None);
+    }
+}

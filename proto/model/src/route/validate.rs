@@ -1,0 +1,26 @@
+//! Types whose fields are right one by one, and may still contradict each other.
+
+/// Reads `$name` as serde derives it for `#[serde(remote = "Self")]`, and then refuses what its `mistakes` tell, all of them at once.
+macro_rules! checked {
+    ($name:ty) => {
+        impl serde::Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                <$name>::serialize(self, serializer)
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                let read = <$name>::deserialize(deserializer)?;
+                let mistakes = read.validation_errors();
+                if mistakes.is_empty() {
+                    Ok(read)
+                } else {
+                    Err(serde::de::Error::custom(mistakes.join("; ")))
+                }
+            }
+        }
+    };
+}
+
+pub(super) use checked;

@@ -1,0 +1,293 @@
+//! Leaving alone what fails, and finding out when it is well again.
+
+use super::sliding_window::SlidingWindow;
+use causeway_model::route::{CircuitBreaker, SuccessRate};
+use std::time::{Duration, Instant};
+
+/// It stays open at most so many times as long as the first time, however often probes fail.
+const MAX_OPEN_FACTOR: u32 = 16;
+
+/// A request that was let through. Its end is told with [`Breaker::record_result`] or
+/// [`Breaker::record_cancel`], once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BreakerPermit(u64);
+
+/// What changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BreakerTransition {
+    /// From now on requests are refused.
+    Opened,
+    /// From now on all pass again.
+    Closed,
+}
+
+/// The circuit breaker of one endpoint, or of whatever fails as a whole.
+///
+/// *Closed*, it lets everything through, until too many requests in a row fail or too few succeed. Then it is *open* for a time, and
+/// refuses. After that it *probes*: one request at a time passes, and when enough of them have succeeded it closes. A probe that fails opens it
+/// again, for twice the time.
+#[derive(Clone, Debug)]
+pub struct Breaker {
+    consecutive: Option<u32>,
+    rate: Option<SuccessRate>,
+    open_for: Duration,
+    probes: u32,
+    state: BreakerState,
+    /// The passes that count: results of older ones say nothing of what is now.
+    generation: u64,
+    /// How often it opened since it was closed.
+    open_count: u32,
+}
+
+#[derive(Clone, Debug)]
+enum BreakerState {
+    Closed {
+        /// Failures since the last success.
+        errors: u32,
+        /// Requests, and the failures among them.
+        window: Option<SlidingWindow>,
+    },
+    Open {
+        until: Instant,
+    },
+    HalfOpen {
+        succeeded: u32,
+        /// Since when a probe is under way.
+        since: Option<Instant>,
+    },
+}
+
+impl Breaker {
+    /// A closed one.
+    pub fn new(settings: &CircuitBreaker, now: Instant) -> Self {
+        let rate = settings.success_rate;
+        Self {
+            consecutive: settings.consecutive_errors.map(|errors| errors.get()),
+            rate,
+            open_for: settings.open_for.get(),
+            probes: settings.probes.get(),
+            state: BreakerState::closed(rate, now),
+            generation: 0,
+            open_count: 0,
+        }
+    }
+
+    /// Whether a request may pass at `now`.
+    ///
+    /// # Errors
+    /// If it may not: how long nothing passes from now on, as far as that is known.
+    pub fn admit(&mut self, now: Instant) -> Result<BreakerPermit, Duration> {
+        let succeeded = match self.state {
+            BreakerState::Closed { .. } => return Ok(BreakerPermit(self.generation)),
+            BreakerState::Open { until } if until > now => return Err(until.saturating_duration_since(now)),
+            BreakerState::Open { .. } => 0,
+            BreakerState::HalfOpen { succeeded, since: None } => succeeded,
+            BreakerState::HalfOpen { succeeded, since: Some(since) } => {
+                // one that takes longer than the breaker stays open does not hold up the others
+                match self.open_for.checked_sub(now.saturating_duration_since(since)) {
+                    Some(left) if !left.is_zero() => return Err(left),
+                    _ => succeeded,
+                }
+            }
+        };
+        self.generation += 1;
+        self.state = BreakerState::HalfOpen { succeeded, since: Some(now) };
+        Ok(BreakerPermit(self.generation))
+    }
+
+    /// A request ended, well or not.
+    pub fn record_result(
+        &mut self,
+        permit: BreakerPermit,
+        success: bool,
+        now: Instant,
+    ) -> Option<BreakerTransition> {
+        if permit.0 != self.generation {
+            return None;
+        }
+        match &mut self.state {
+            BreakerState::Closed { errors, window } => {
+                *errors = if success { 0 } else { errors.saturating_add(1) };
+                let in_a_row = self.consecutive.is_some_and(|most| *errors >= most);
+                let of_all = self.rate.zip(window.as_mut()).is_some_and(|(rate, window)| {
+                    let counts = window.at(now);
+                    counts.total += 1;
+                    counts.marked += u64::from(!success);
+                    is_too_low(rate, window, now)
+                });
+                (in_a_row || of_all).then(|| self.open(now))
+            }
+            BreakerState::Open { .. } => None,
+            BreakerState::HalfOpen { .. } if !success => Some(self.open(now)),
+            BreakerState::HalfOpen { succeeded, since } => {
+                (*succeeded, *since) = (*succeeded + 1, None);
+                self.generation += 1;
+                (*succeeded >= self.probes).then(|| self.close(now))
+            }
+        }
+    }
+
+    /// A request ended in a way that says nothing of who was asked: its caller went away.
+    pub fn record_cancel(&mut self, permit: BreakerPermit) {
+        if let BreakerState::HalfOpen { since, .. } = &mut self.state
+            && permit.0 == self.generation
+        {
+            *since = None;
+        }
+    }
+
+    /// Whether requests pass without being probes.
+    pub fn is_closed(&self) -> bool {
+        matches!(self.state, BreakerState::Closed { .. })
+    }
+
+    fn open(&mut self, now: Instant) -> BreakerTransition {
+        let time = self.open_for.saturating_mul((1 << self.open_count.min(16)).min(MAX_OPEN_FACTOR));
+        self.state = BreakerState::Open { until: now.checked_add(time).unwrap_or(now) };
+        (self.generation, self.open_count) = (self.generation + 1, self.open_count.saturating_add(1));
+        BreakerTransition::Opened
+    }
+
+    fn close(&mut self, now: Instant) -> BreakerTransition {
+        self.state = BreakerState::closed(self.rate, now);
+        self.open_count = 0;
+        BreakerTransition::Closed
+    }
+}
+
+impl BreakerState {
+    fn closed(rate: Option<SuccessRate>, now: Instant) -> Self {
+        Self::Closed { errors: 0, window: rate.map(|rate| SlidingWindow::new(rate.window.get(), now)) }
+    }
+}
+
+fn is_too_low(rate: SuccessRate, window: &mut SlidingWindow, now: Instant) -> bool {
+    let counts = window.sum(now);
+    let succeeded = u128::from(counts.total - counts.marked) * 1_000_000;
+    let needed = u128::from(counts.total) * u128::from(rate.percent.millionths());
+    counts.total >= u64::from(rate.min_requests.get()) && succeeded < needed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn breaker(settings: serde_json::Value, now: Instant) -> Breaker {
+        Breaker::new(&serde_json::from_value(settings).unwrap(), now)
+    }
+
+    /// Brings one that opens at the second error for 5 s, and closes after two probes, into a state; with a pass of that state.
+    fn in_state(name: &str, now: Instant) -> (Breaker, BreakerPermit) {
+        let mut it =
+            breaker(json!({ "consecutiveErrors": 2, "probes": 2, "openFor": "5s" }), now - 10 * SECOND);
+        let permit = it.admit(now).unwrap();
+        if name == "closed" {
+            return (it, permit);
+        }
+        it.record_result(permit, false, now - 10 * SECOND);
+        if name == "failing" {
+            return (it, permit);
+        }
+        let opened = if name == "open" { now - 4 * SECOND } else { now - 5 * SECOND };
+        assert_eq!(it.record_result(permit, false, opened), Some(BreakerTransition::Opened));
+        if name == "open" || name == "due" {
+            return (it, permit);
+        }
+        let probe = it.admit(now).unwrap();
+        if name == "probed" {
+            it.record_result(probe, true, now);
+        }
+        (it, probe)
+    }
+
+    fn state(it: &Breaker, now: Instant) -> String {
+        match &it.state {
+            BreakerState::Closed { errors, .. } => format!("closed {errors}"),
+            BreakerState::Open { until } => {
+                format!("open {}", until.saturating_duration_since(now).as_secs())
+            }
+            BreakerState::HalfOpen { succeeded, since } => {
+                format!("probing {succeeded} {}", u8::from(since.is_some()))
+            }
+        }
+    }
+
+    #[test]
+    fn every_event_in_every_state() {
+        // state, then what it is after a request asks, one succeeds, one fails, one is abandoned
+        let rows = [
+            ("closed", ["closed 0", "closed 0", "closed 1", "closed 0"]),
+            ("failing", ["closed 1", "closed 0", "open 5", "closed 1"]),
+            // passes from before it opened count no more
+            ("open", ["open 1", "open 1", "open 1", "open 1"]),
+            ("due", ["probing 0 1", "open 0", "open 0", "open 0"]),
+            ("probing", ["probing 0 1", "probing 1 0", "open 10", "probing 0 0"]),
+            ("probed", ["probing 1 1", "probing 1 0", "probing 1 0", "probing 1 0"]),
+        ];
+        for (name, expected) in rows {
+            for (event, expected) in expected.into_iter().enumerate() {
+                let now = Instant::now();
+                let (mut it, permit) = in_state(name, now);
+                match event {
+                    0 => drop(it.admit(now)),
+                    1 => drop(it.record_result(permit, true, now)),
+                    2 => drop(it.record_result(permit, false, now)),
+                    _ => it.record_cancel(permit),
+                }
+                assert_eq!(state(&it, now), expected, "{name}, event {event}");
+            }
+        }
+    }
+
+    #[test]
+    fn it_opens_longer_each_time_and_closes_after_its_probes() {
+        let mut now = Instant::now();
+        let mut it = breaker(json!({ "consecutiveErrors": 1, "probes": 3, "openFor": "1s" }), now);
+        for seconds in [1, 2, 4, 8, 16, 16] {
+            let permit = it.admit(now).unwrap();
+            assert_eq!(it.record_result(permit, false, now), Some(BreakerTransition::Opened));
+            assert_eq!(it.admit(now), Err(seconds * SECOND));
+            now += seconds * SECOND;
+        }
+        for last in [false, false, true] {
+            let probe = it.admit(now).unwrap();
+            assert_eq!(it.admit(now), Err(SECOND), "one probe at a time");
+            assert_eq!(it.record_result(probe, true, now), last.then_some(BreakerTransition::Closed));
+        }
+        assert!(it.is_closed());
+        let permit = it.admit(now).unwrap();
+        it.record_result(permit, false, now);
+        assert_eq!(it.admit(now), Err(SECOND), "the times begin anew");
+    }
+
+    #[test]
+    fn a_probe_that_hangs_gives_way_and_says_nothing_afterwards() {
+        let now = Instant::now();
+        let (mut it, hanging) = in_state("probing", now);
+        let second = it.admit(now + 5 * SECOND).unwrap();
+        assert_eq!(it.record_result(hanging, false, now + 5 * SECOND), None);
+        assert_eq!(it.record_result(second, true, now + 5 * SECOND), None);
+        let third = it.admit(now + 5 * SECOND).unwrap();
+        assert_eq!(it.record_result(third, true, now + 5 * SECOND), Some(BreakerTransition::Closed));
+    }
+
+    #[test]
+    fn too_few_successes_open_it_once_there_are_enough_requests() {
+        let start = Instant::now();
+        let rate = json!({ "successRate": { "percent": 80, "window": "10s", "minRequests": 20 } });
+        let opens_at = |share: u32, pause: Duration| {
+            let mut it = breaker(rate.clone(), start);
+            (1..=200).find(|count| {
+                let now = start + pause * *count;
+                let permit = it.admit(now).unwrap();
+                it.record_result(permit, count % share != 0, now).is_some()
+            })
+        };
+        assert_eq!(opens_at(2, Duration::ZERO), Some(20), "half of them fail");
+        assert_eq!(opens_at(10, Duration::ZERO), None, "a tenth fails");
+        assert_eq!(opens_at(2, SECOND), None, "there are never 20 in 10 s");
+    }
+}

@@ -1,0 +1,109 @@
+//! How many requests pass in a time.
+
+use causeway_model::route::RateLimit;
+use std::time::{Duration, Instant};
+
+/// A token bucket for the requests of a rule.
+#[derive(Clone, Debug)]
+pub struct RateLimiter {
+    rate: BucketRate,
+    bucket: GcraBucket,
+}
+
+impl RateLimiter {
+    /// A full one.
+    pub fn new(limit: RateLimit) -> Self {
+        Self { rate: BucketRate::new(limit), bucket: GcraBucket::default() }
+    }
+
+    /// Lets a request pass at `now`.
+    ///
+    /// # Errors
+    /// If it is empty: how long until the next request passes.
+    pub fn try_acquire(&mut self, now: Instant) -> Result<(), Duration> {
+        self.bucket.try_acquire(self.rate, now)
+    }
+}
+
+/// How a bucket fills.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct BucketRate {
+    /// What a request takes, as the time in which it comes back.
+    interval: Duration,
+    /// What a full bucket has.
+    burst: Duration,
+}
+
+impl BucketRate {
+    pub(super) fn new(limit: RateLimit) -> Self {
+        let interval = Duration::from_secs(1) / limit.requests_per_second.get();
+        Self { interval, burst: interval * limit.burst() }
+    }
+}
+
+/// A bucket is one time: when it will be full again (the generic cell rate algorithm). At first it is.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct GcraBucket {
+    full_at: Option<Instant>,
+}
+
+impl GcraBucket {
+    /// When it is full again; none if it never was anything else.
+    pub(super) fn full_at(self) -> Option<Instant> {
+        self.full_at
+    }
+
+    /// Takes a request out of it, or says how long until there is one.
+    pub(super) fn try_acquire(&mut self, rate: BucketRate, now: Instant) -> Result<(), Duration> {
+        let missing =
+            self.full_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now)) + rate.interval;
+        if missing > rate.burst {
+            return Err(missing - rate.burst);
+        }
+        self.full_at = now.checked_add(missing);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    fn limiter(per_second: u32, burst: u32) -> RateLimiter {
+        let limit = json!({ "requestsPerSecond": per_second, "burst": burst });
+        RateLimiter::new(serde_json::from_value(limit).unwrap())
+    }
+
+    #[test]
+    fn a_burst_passes_and_then_the_rate() {
+        let start = Instant::now();
+        let mut limiter = limiter(10, 5);
+        assert_eq!((0..100).filter(|_| limiter.try_acquire(start).is_ok()).count(), 5);
+        assert_eq!(limiter.try_acquire(start), Err(Duration::from_millis(100)));
+        let later = (1..=1000).filter(|ms| limiter.try_acquire(start + Duration::from_millis(*ms)).is_ok());
+        assert_eq!(later.count(), 10);
+    }
+
+    proptest! {
+        #[test]
+        fn it_passes_what_a_bucket_with_tokens_passes(
+            per_second in prop::sample::select(vec![1_u32, 2, 5, 10, 100, 1000]),
+            burst in 1..20_u32,
+            steps in prop::collection::vec(0..800_u64, 1..300),
+        ) {
+            let start = Instant::now();
+            let mut limiter = limiter(per_second, burst);
+            // a token is a thousand, so that a millisecond brings whole ones
+            let (mut tokens, mut ms) = (u64::from(burst) * 1000, 0);
+            for step in steps {
+                ms += step;
+                tokens = (tokens + step * u64::from(per_second)).min(u64::from(burst) * 1000);
+                let passes = tokens >= 1000;
+                tokens -= if passes { 1000 } else { 0 };
+                prop_assert_eq!(limiter.try_acquire(start + Duration::from_millis(ms)).is_ok(), passes, "at {} ms", ms);
+            }
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! How much retries may add to the load.
+
+use super::sliding_window::SlidingWindow;
+use causeway_model::route;
+use std::time::{Duration, Instant};
+
+/// Requests of this time count.
+const WINDOW_SECS: u64 = 10;
+
+/// Counts requests and retries of the last ten seconds, and lets a retry pass while they are few enough.
+///
+/// Over any time the retries are at most the percentage of the requests, or, with few requests, the minimum for each second.
+#[derive(Clone, Debug)]
+pub struct RetryBudget {
+    limit: route::RetryBudgetSpec,
+    window: SlidingWindow,
+}
+
+impl RetryBudget {
+    /// Nothing was sent before `now`.
+    pub fn new(limit: route::RetryBudgetSpec, now: Instant) -> Self {
+        Self { limit, window: SlidingWindow::new(Duration::from_secs(WINDOW_SECS), now) }
+    }
+
+    /// A request was sent for the first time.
+    pub fn record_request(&mut self, now: Instant) {
+        self.window.at(now).total += 1;
+    }
+
+    /// Whether a request may be sent again, or a second time at once. If it may, it counts.
+    pub fn try_acquire(&mut self, now: Instant) -> bool {
+        let sent = self.window.sum(now);
+        let share = u128::from(sent.total) * u128::from(self.limit.percent.millionths()) / 1_000_000;
+        let least = u128::from(self.limit.min_per_second.get()) * u128::from(WINDOW_SECS);
+        let allowed = u128::from(sent.marked) < share.max(least);
+        if allowed {
+            self.window.at(now).marked += 1;
+        }
+        allowed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use causeway_model::route::{BoundedU32, Percent};
+    use proptest::prelude::*;
+
+    fn budget(percent: u8, min_per_second: u32, now: Instant) -> RetryBudget {
+        let limit = route::RetryBudgetSpec {
+            percent: Percent::whole(percent),
+            min_per_second: BoundedU32::clamped(min_per_second),
+        };
+        RetryBudget::new(limit, now)
+    }
+
+    #[test]
+    fn a_fifth_of_the_requests_and_no_more() {
+        let now = Instant::now();
+        let mut budget = budget(20, 0, now);
+        assert!(!budget.try_acquire(now));
+        let passed = (0..1000).filter(|_| {
+            budget.record_request(now);
+            budget.try_acquire(now)
+        });
+        assert_eq!(passed.count(), 200);
+        assert!(!budget.try_acquire(now + Duration::from_secs(9)));
+        assert!(!budget.try_acquire(now + Duration::from_secs(10)), "the requests are forgotten, too");
+    }
+
+    #[test]
+    fn with_few_requests_the_minimum_counts() {
+        let now = Instant::now();
+        let mut budget = budget(20, 2, now);
+        budget.record_request(now);
+        assert_eq!((0..100).filter(|_| budget.try_acquire(now)).count(), 20);
+        assert_eq!((0..100).filter(|_| budget.try_acquire(now + Duration::from_secs(10))).count(), 20);
+    }
+
+    proptest! {
+        /// Whatever the times are: all retries together never exceed the share of all requests.
+        #[test]
+        fn it_never_exceeds_its_percentage(
+            percent in 0..=100_u8,
+            steps in prop::collection::vec((0..3000_u64, 0..40_u32, 0..40_u32), 1..100),
+        ) {
+            let start = Instant::now();
+            let mut budget = budget(percent, 0, start);
+            let (mut ms, mut requests, mut retries) = (0, 0_u64, 0_u64);
+            for (step, sent, asked) in steps {
+                ms += step;
+                let now = start + Duration::from_millis(ms);
+                for _ in 0..sent {
+                    budget.record_request(now);
+                    requests += 1;
+                }
+                retries += (0..asked).filter(|_| budget.try_acquire(now)).count() as u64;
+                prop_assert!(retries * 100 <= requests * u64::from(percent), "{retries} of {requests} at {ms} ms");
+            }
+        }
+
+        #[test]
+        fn the_minimum_is_bounded_by_time(min in 0..5_u32, steps in prop::collection::vec(0..5000_u64, 1..100)) {
+            let start = Instant::now();
+            let mut budget = budget(0, min, start);
+            let (mut ms, mut retries) = (0, 0_u64);
+            for step in steps {
+                ms += step;
+                retries += (0..60).filter(|_| budget.try_acquire(start + Duration::from_millis(ms))).count() as u64;
+                prop_assert!(retries <= u64::from(min) * (ms / 1000 + 10), "{retries} at {ms} ms");
+            }
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Counts over the time that has just passed.
+
+use std::time::{Duration, Instant};
+
+/// In so many parts the time is forgotten.
+const SLOTS: usize = 10;
+
+/// What was counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct WindowCounts {
+    /// Everything.
+    pub(super) total: u64,
+    /// What the owner counts apart.
+    pub(super) marked: u64,
+}
+
+/// Counts over a sliding time, in ten slots: it forgets a tenth at a time.
+#[derive(Clone, Debug)]
+pub(super) struct SlidingWindow {
+    start: Instant,
+    slot: Duration,
+    newest: u64,
+    slots: [WindowCounts; SLOTS],
+}
+
+impl SlidingWindow {
+    /// Nothing was counted before `now`.
+    pub(super) fn new(length: Duration, now: Instant) -> Self {
+        let slot = (length / 10).max(Duration::from_micros(1));
+        Self { start: now, slot, newest: 0, slots: [WindowCounts::default(); SLOTS] }
+    }
+
+    /// The counts that `now` belongs to. A time before the last one counts as the last one.
+    pub(super) fn at(&mut self, now: Instant) -> &mut WindowCounts {
+        let passed = now.saturating_duration_since(self.start).as_nanos() / self.slot.as_nanos();
+        let newest = u64::try_from(passed).unwrap_or(u64::MAX).max(self.newest);
+        for old in 0..(newest - self.newest).min(SLOTS as u64) {
+            *self.slot_of(newest - old) = WindowCounts::default();
+        }
+        self.newest = newest;
+        self.slot_of(newest)
+    }
+
+    /// What was counted until `now`.
+    pub(super) fn sum(&mut self, now: Instant) -> WindowCounts {
+        self.at(now);
+        self.slots.iter().fold(WindowCounts::default(), |sum, slot| WindowCounts {
+            total: sum.total + slot.total,
+            marked: sum.marked + slot.marked,
+        })
+    }
+
+    fn slot_of(&mut self, number: u64) -> &mut WindowCounts {
+        &mut self.slots[usize::try_from(number % SLOTS as u64).unwrap_or_default()]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn it_counts_as_a_list_of_events_does(steps in prop::collection::vec((0..2500_u64, any::<bool>()), 1..200)) {
+            let start = Instant::now();
+            let mut window = SlidingWindow::new(Duration::from_secs(10), start);
+            let (mut ms, mut events) = (0, Vec::new());
+            for (step, marked) in steps {
+                ms += step;
+                let now = start + Duration::from_millis(ms);
+                let counts = window.at(now);
+                counts.total += 1;
+                counts.marked += u64::from(marked);
+                events.push((ms / 1000, marked));
+                let recent = events.iter().filter(|(second, _)| second + 10 > ms / 1000);
+                let expected = WindowCounts {
+                    total: recent.clone().count() as u64,
+                    marked: recent.filter(|(_, marked)| *marked).count() as u64,
+                };
+                prop_assert_eq!(window.sum(now), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn no_time_is_too_early_or_too_late() {
+        let start = Instant::now() + Duration::from_secs(100);
+        let mut window = SlidingWindow::new(Duration::ZERO, start);
+        window.at(start + Duration::from_secs(1 << 32)).total += 1;
+        assert_eq!(window.sum(start - Duration::from_secs(50)).total, 1);
+    }
+}

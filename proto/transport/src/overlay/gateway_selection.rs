@@ -1,0 +1,190 @@
+//! The routing table: where a packet goes, by its destination connection ID. A snapshot that senders read without a lock.
+
+use super::addr::to_socket;
+use super::next_hop::{NextHop, NextHopKind};
+use super::{AttachedKeys, GatewayPathStatus, MAX_ADDRESSES, MAX_GATEWAYS, OverlayGateway};
+use causeway_model::{NodeId, WorkloadId};
+use causeway_wire::cid::{mix, rendezvous};
+use causeway_wire::{Cid, CidKind};
+use rustc_hash::{FxHashMap, FxHashSet};
+use std::hash::{BuildHasher, BuildHasherDefault};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+const LOG_TARGET: &str = "causeway_transport::overlay::table";
+
+#[cfg(test)]
+mod tests;
+
+/// A gateway and the ways to it, best first; there is at least one.
+#[derive(Clone)]
+pub(super) struct GatewayHops {
+    pub(super) node: NodeId,
+    /// What stands for the gateway in rendezvous hashing: every sidecar of a cluster picks alike.
+    hash_key: u64,
+    pub(super) hops: Vec<Arc<NextHop>>,
+}
+
+impl GatewayHops {
+    /// The first way that answers.
+    #[inline]
+    pub(super) fn live_hop(&self) -> Option<&Arc<NextHop>> {
+        self.hops.iter().find(|hop| hop.is_alive())
+    }
+
+    /// The way that answered last; the first if none ever did.
+    fn last_alive(&self) -> Option<&Arc<NextHop>> {
+        self.hops.iter().rev().max_by_key(|hop| hop.last_answer())
+    }
+
+    pub(super) fn status(&self) -> Vec<GatewayPathStatus> {
+        self.hops.iter().map(|hop| hop.status(self.node)).collect()
+    }
+}
+
+#[derive(Clone, Default)]
+pub(super) struct NextHopTable {
+    pub(super) attached: Option<Arc<AttachedKeys>>,
+    pub(super) gateways: Vec<GatewayHops>,
+    pub(super) direct: FxHashMap<WorkloadId, Arc<NextHop>>,
+    /// Whose packets are taken, by source address.
+    sources: FxHashMap<SocketAddr, Arc<NextHop>>,
+}
+
+impl NextHopTable {
+    /// The way for a packet to `cid`; `None` if there is no gateway at all, or the ID is none of the mesh.
+    #[inline]
+    pub(super) fn select_hop(&self, cid: &Cid) -> Option<&Arc<NextHop>> {
+        let kind = cid.kind()?;
+        if let Some(attached) = &self.attached
+            && cid.cluster() == Some(attached.attachment.cluster)
+        {
+            let special = match kind {
+                CidKind::Workload => self.direct_hop(attached, cid),
+                CidKind::Gateway => self.addressed_gateway_hop(cid),
+                CidKind::Service | CidKind::Endpoint => None,
+            };
+            if special.is_some() {
+                return special;
+            }
+        }
+        self.select_gateway(cid.flow_hash())
+    }
+
+    #[inline]
+    fn direct_hop(&self, attached: &AttachedKeys, cid: &Cid) -> Option<&Arc<NextHop>> {
+        if self.direct.is_empty() {
+            return None;
+        }
+        let workload = attached.attachment.cid_keys.decode(cid)?;
+        self.direct.get(&workload).filter(|hop| hop.is_alive())
+    }
+
+    fn addressed_gateway_hop(&self, cid: &Cid) -> Option<&Arc<NextHop>> {
+        let node = cid.node().filter(|&node| node != NodeId::ANY)?;
+        self.gateways.iter().find(|gateway| gateway.node == node)?.live_hop()
+    }
+
+    /// The gateway for a connection among those that answer. If none does, among all of them by the same rule: when all fell
+    /// silent at once, as when this machine's own network fails, each connection keeps its gateway.
+    #[inline]
+    fn select_gateway(&self, key: u64) -> Option<&Arc<NextHop>> {
+        let weigh = |gateway: &GatewayHops| rendezvous(key, gateway.hash_key);
+        let live = self.gateways.iter().filter_map(|gateway| Some((weigh(gateway), gateway.live_hop()?)));
+        if let Some((_, hop)) = live.max_by_key(|(weight, _)| *weight) {
+            return Some(hop);
+        }
+        self.gateways.iter().max_by_key(|gateway| weigh(gateway))?.last_alive()
+    }
+
+    /// Whose packets come from `source`.
+    #[inline]
+    pub(super) fn source(&self, source: &SocketAddr) -> Option<&Arc<NextHop>> {
+        self.sources.get(source)
+    }
+
+    /// Every way there is, each once.
+    pub(super) fn hops(&self) -> impl Iterator<Item = &Arc<NextHop>> {
+        self.gateways.iter().flat_map(|gateway| &gateway.hops).chain(self.direct.values())
+    }
+
+    pub(super) fn with_attached(&self, attached: Arc<AttachedKeys>) -> Self {
+        Self { attached: Some(attached), ..self.clone() }
+    }
+
+    pub(super) fn with_gateways(&self, targets: Vec<OverlayGateway>, v6: bool) -> Self {
+        let mut taken = FxHashSet::default();
+        let mut gateways: Vec<GatewayHops> = Vec::new();
+        for target in targets {
+            let mut hops = Vec::new();
+            for addr in target.addrs.iter().filter_map(|addr| to_socket(*addr, v6)) {
+                if hops.len() < MAX_ADDRESSES && taken.insert(addr) {
+                    hops.push(self.hop_for_addr(addr));
+                }
+            }
+            if hops.is_empty() || gateways.len() == MAX_GATEWAYS {
+                tracing::debug!(target: LOG_TARGET, node = %target.node, addrs = ?target.addrs, "a gateway without a usable address of its own");
+                continue;
+            }
+            gateways.push(GatewayHops {
+                node: target.node,
+                hash_key: hash_key(target.node, hops[0].addr),
+                hops,
+            });
+        }
+        Self { gateways, ..self.clone() }.indexed()
+    }
+
+    /// The link that there is already, whichever node it was believed to be, or a new one.
+    fn hop_for_addr(&self, addr: SocketAddr) -> Arc<NextHop> {
+        let mut hops = self.gateways.iter().flat_map(|gateway| &gateway.hops);
+        let found = hops.find(|hop| hop.addr == addr).cloned();
+        found.unwrap_or_else(|| Arc::new(NextHop::new(NextHopKind::Gateway, addr)))
+    }
+
+    pub(super) fn with_direct(
+        &self,
+        workload: WorkloadId,
+        addr: SocketAddr,
+        key: [u8; 32],
+        v6: bool,
+    ) -> Self {
+        let mut table = self.clone();
+        let peer = NextHopKind::Direct { workload, key };
+        match to_socket(addr, v6) {
+            Some(addr)
+                if !self.direct.get(&workload).is_some_and(|hop| (hop.peer, hop.addr) == (peer, addr)) =>
+            {
+                table.direct.insert(workload, Arc::new(NextHop::new(peer, addr)));
+            }
+            Some(_) => {}
+            None => {
+                tracing::debug!(target: LOG_TARGET, %workload, %addr, "a direct address of a family that the overlay is not bound to");
+                table.direct.remove(&workload);
+            }
+        }
+        table.indexed()
+    }
+
+    pub(super) fn without_direct(&self, workload: WorkloadId) -> Self {
+        let mut table = self.clone();
+        table.direct.remove(&workload);
+        table.indexed()
+    }
+
+    /// With the index of sources: where a gateway and a direct peer have one address, it is the gateway's.
+    fn indexed(mut self) -> Self {
+        let gateways = self.gateways.iter().flat_map(|gateway| &gateway.hops);
+        self.sources = self.direct.values().chain(gateways).map(|hop| (hop.addr, Arc::clone(hop))).collect();
+        self
+    }
+}
+
+/// A gateway is its node id; while that is not known, its address.
+fn hash_key(node: NodeId, addr: SocketAddr) -> u64 {
+    if node == NodeId::ANY {
+        mix(BuildHasherDefault::<rustc_hash::FxHasher>::default().hash_one(addr))
+    } else {
+        node.0
+    }
+}

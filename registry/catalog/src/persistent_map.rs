@@ -1,0 +1,259 @@
+//! An ordered map whose copies share what they have in common.
+//!
+//! Readers hold the catalog of the last revision while the next one is made. A change then copies the few nodes on the path to one entry,
+//! however many entries there are. The encoding is that of a [`BTreeMap`].
+
+use rpds::RedBlackTreeMapSync;
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::borrow::Borrow;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Bound;
+
+/// An ordered map with the part of [`BTreeMap`]'s interface that the catalog uses.
+#[derive(Clone)]
+pub(crate) struct PersistentMap<K: Ord, V> {
+    entries: RedBlackTreeMapSync<K, V>,
+}
+
+impl<K: Ord + Clone, V: Clone> PersistentMap<K, V> {
+    /// The value at `key`, to be changed. It is copied first if another copy of the map has it too.
+    pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
+    where
+        K: Borrow<Q>,
+    {
+        self.entries.get_mut(key)
+    }
+
+    /// Puts `value` at `key` and returns what was there.
+    pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
+        let before = self.entries.get(&key).cloned();
+        self.entries.insert_mut(key, value);
+        before
+    }
+
+    /// Takes out what is at `key`.
+    pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+    {
+        let before = self.entries.get(key).cloned()?;
+        self.entries.remove_mut(key);
+        Some(before)
+    }
+
+    /// Changes the value at `key`, which is `new` if there is none, and returns what `change` returns.
+    pub(crate) fn update<R>(
+        &mut self,
+        key: &K,
+        new: impl FnOnce() -> V,
+        change: impl FnOnce(&mut V) -> R,
+    ) -> R {
+        let mut value = self.entries.get(key).cloned().unwrap_or_else(new);
+        let changed = change(&mut value);
+        self.entries.insert_mut(key.clone(), value);
+        changed
+    }
+
+    /// Takes out every entry that `keep` is false for. Costs one removal for each of them.
+    pub(crate) fn retain(&mut self, keep: impl Fn(&K, &V) -> bool) {
+        let gone: Vec<K> =
+            self.iter().filter(|(key, value)| !keep(key, value)).map(|(key, _)| key.clone()).collect();
+        for key in gone {
+            self.entries.remove_mut(&key);
+        }
+    }
+
+    /// Changes the values that `concerned` is true for. False when there are none.
+    pub(crate) fn update_where(&mut self, concerned: impl Fn(&V) -> bool, change: impl Fn(&mut V)) -> bool {
+        let keys: Vec<K> =
+            self.iter().filter(|(_, value)| concerned(value)).map(|(key, _)| key.clone()).collect();
+        for key in &keys {
+            self.entries.get_mut(key).map(&change);
+        }
+        !keys.is_empty()
+    }
+}
+
+impl<K: Ord, V> PersistentMap<K, V> {
+    pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        self.entries.get(key)
+    }
+
+    pub(crate) fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
+    where
+        K: Borrow<Q>,
+    {
+        self.entries.contains_key(key)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.entries.size()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    pub(crate) fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    where
+        K: Borrow<Q>,
+    {
+        self.entries.get_key_value(key)
+    }
+
+    /// In the order of the keys.
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (&K, &V)> {
+        self.entries.iter()
+    }
+
+    pub(crate) fn keys(&self) -> impl ExactSizeIterator<Item = &K> {
+        self.entries.keys()
+    }
+
+    pub(crate) fn values(&self) -> impl ExactSizeIterator<Item = &V> {
+        self.entries.values()
+    }
+
+    /// What comes after `key`, without a look at what comes before it; everything when there is no `key`.
+    pub(crate) fn after(&self, key: Option<&K>) -> impl Iterator<Item = (&K, &V)> {
+        let from = key.map_or(Bound::Unbounded, Bound::Excluded);
+        self.entries.range::<K, _>((from, Bound::Unbounded))
+    }
+}
+
+impl<K: Ord, V> Default for PersistentMap<K, V> {
+    fn default() -> Self {
+        Self { entries: RedBlackTreeMapSync::new_sync() }
+    }
+}
+
+impl<K: Ord + fmt::Debug, V: fmt::Debug> fmt::Debug for PersistentMap<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.iter()).finish()
+    }
+}
+
+impl<K: Ord, V: PartialEq> PartialEq for PersistentMap<K, V> {
+    fn eq(&self, other: &Self) -> bool {
+        self.len() == other.len() && self.iter().eq(other.iter())
+    }
+}
+
+impl<K: Ord, V: Eq> Eq for PersistentMap<K, V> {}
+
+impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for PersistentMap<K, V> {
+    fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
+        Self { entries: entries.into_iter().collect() }
+    }
+}
+
+impl<K: Ord + Serialize, V: Serialize> Serialize for PersistentMap<K, V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(self.len()))?;
+        for (key, value) in self.iter() {
+            map.serialize_entry(key, value)?;
+        }
+        map.end()
+    }
+}
+
+impl<'de, K, V> Deserialize<'de> for PersistentMap<K, V>
+where
+    K: Ord + Clone + Deserialize<'de>,
+    V: Clone + Deserialize<'de>,
+{
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        BTreeMap::deserialize(deserializer).map(|entries| entries.into_iter().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use std::cell::Cell;
+
+    #[derive(Clone, Debug)]
+    enum Step {
+        Insert(u8, u32),
+        Update(u8),
+        Remove(u8),
+        Retain(u8),
+        ChangeWhere(u8),
+    }
+
+    fn step() -> impl Strategy<Value = Step> {
+        prop_oneof![
+            (any::<u8>(), any::<u32>()).prop_map(|(key, value)| Step::Insert(key, value)),
+            any::<u8>().prop_map(Step::Update),
+            any::<u8>().prop_map(Step::Remove),
+            any::<u8>().prop_map(Step::Retain),
+            any::<u8>().prop_map(Step::ChangeWhere),
+        ]
+    }
+
+    proptest! {
+        #[test]
+        fn it_holds_what_a_btree_map_holds(steps in prop::collection::vec(step(), 0..200), from in any::<u8>()) {
+            let (mut map, mut model) = (PersistentMap::default(), BTreeMap::new());
+            for step in steps {
+                let (before, expected) = (map.clone(), model.clone());
+                match step {
+                    Step::Insert(key, value) => prop_assert_eq!(map.insert(key, value), model.insert(key, value)),
+                    Step::Update(key) => {
+                        let add = |value: &mut u32| { *value = value.wrapping_add(1); *value };
+                        prop_assert_eq!(map.update(&key, || 7, add), add(model.entry(key).or_insert(7)));
+                    }
+                    Step::Remove(key) => prop_assert_eq!(map.remove(&key), model.remove(&key)),
+                    Step::Retain(least) => {
+                        map.retain(|key, _| *key >= least);
+                        model.retain(|key, _| *key >= least);
+                    }
+                    Step::ChangeWhere(bits) => {
+                        let bits = u32::from(bits);
+                        let any = map.update_where(|value| value & bits == bits, |value| *value ^= bits);
+                        let changed = model.values_mut().filter(|value| **value & bits == bits);
+                        prop_assert_eq!(any, changed.map(|value| *value ^= bits).count() > 0);
+                    }
+                }
+                // the copy that a reader holds stays what it was
+                prop_assert!(before.iter().eq(expected.iter()));
+                prop_assert!(map.iter().eq(model.iter()));
+            }
+            prop_assert_eq!(map.len(), model.len());
+            prop_assert!(map.after(Some(&from)).eq(model.range((Bound::Excluded(from), Bound::Unbounded))));
+            let text = serde_json::to_string(&map).unwrap();
+            prop_assert_eq!(&text, &serde_json::to_string(&model).unwrap());
+            prop_assert_eq!(serde_json::from_str::<PersistentMap<u8, u32>>(&text).unwrap(), map);
+        }
+    }
+
+    thread_local! {
+        static COPIES: Cell<usize> = const { Cell::new(0) };
+    }
+
+    struct Counted;
+
+    impl Clone for Counted {
+        fn clone(&self) -> Self {
+            COPIES.set(COPIES.get() + 1);
+            Self
+        }
+    }
+
+    #[test]
+    fn a_change_beside_a_reader_copies_no_more_than_one_value() {
+        let mut map: PersistentMap<u32, Counted> = (0..100_000).map(|key| (key, Counted)).collect();
+        let reader = map.clone();
+        COPIES.set(0);
+        map.update(&70_000, || Counted, |_| ());
+        map.insert(200_000, Counted);
+        assert!(COPIES.get() <= 1, "{} values were copied", COPIES.get());
+        assert_eq!((reader.len(), map.len()), (100_000, 100_001));
+    }
+}

@@ -1,0 +1,87 @@
+//! Names that many rows share, kept once.
+//!
+//! Each decoded row brings copies of its own. Thousands of workloads have one identity and serve one service, so the copies are
+//! dropped for the first one seen. That saves memory and nothing depends on it: what was not seen for long is forgotten.
+
+use crate::WorkloadRow;
+use causeway_model::{ServiceName, SpiffeId};
+use std::collections::HashSet;
+use std::hash::Hash;
+
+/// The most names of a kind in one generation; there are two.
+const GENERATION_SIZE: usize = 16_384;
+
+/// The names seen lately.
+#[derive(Debug, Default)]
+pub(crate) struct NameInterner {
+    identities: GenerationalSet<SpiffeId>,
+    services: GenerationalSet<ServiceName>,
+}
+
+impl NameInterner {
+    /// Replaces the names in `row` by equal ones that other rows have, and gives back memory that it does not use.
+    pub(crate) fn intern(&mut self, row: &mut WorkloadRow) {
+        self.identities.intern(&mut row.identity);
+        row.services.iter_mut().for_each(|service| self.services.intern(&mut service.name));
+        row.services.shrink_to_fit();
+        row.overlay.shrink_to_fit();
+        row.release.shrink_to_fit();
+        row.locality.region.shrink_to_fit();
+        row.locality.zone.shrink_to_fit();
+    }
+}
+
+/// Values seen lately, in two generations: when the younger is full the older is dropped. Only looked up, never iterated, so its
+/// order decides nothing.
+#[derive(Debug)]
+struct GenerationalSet<T> {
+    young: HashSet<T>,
+    old: HashSet<T>,
+}
+
+impl<T> Default for GenerationalSet<T> {
+    fn default() -> Self {
+        Self { young: HashSet::new(), old: HashSet::new() }
+    }
+}
+
+impl<T: Clone + Eq + Hash> GenerationalSet<T> {
+    fn intern(&mut self, value: &mut T) {
+        if let Some(known) = self.young.get(value) {
+            *value = known.clone();
+            return;
+        }
+        if let Some(known) = self.old.take(value) {
+            *value = known;
+        }
+        if self.young.len() >= GENERATION_SIZE {
+            self.old = std::mem::take(&mut self.young);
+        }
+        self.young.insert(value.clone());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::row::tests::row;
+
+    #[test]
+    fn equal_names_become_one_and_what_is_kept_is_bounded() {
+        let mut names = NameInterner::default();
+        let (mut a, mut b) = (row(1, &["a.b"]), row(2, &["a.b"]));
+        let text = |row: &WorkloadRow| row.identity.path().as_ptr();
+        let service = |row: &WorkloadRow| row.services[0].name.service().as_str().as_ptr();
+        assert_ne!((text(&a), service(&a)), (text(&b), service(&b)));
+        names.intern(&mut a);
+        names.intern(&mut b);
+        assert_eq!((text(&a), service(&a)), (text(&b), service(&b)));
+
+        let mut numbers = GenerationalSet::default();
+        (0..5 * GENERATION_SIZE).for_each(|mut number| numbers.intern(&mut number));
+        assert!(numbers.young.len() + numbers.old.len() <= 2 * GENERATION_SIZE);
+        let (mut again, first) = (4 * GENERATION_SIZE - 1, numbers.old.len());
+        numbers.intern(&mut again);
+        assert!(numbers.young.contains(&again) && numbers.old.len() <= first, "what is used stays young");
+    }
+}

@@ -1,0 +1,203 @@
+//! The wrapping of every record: its version, its length and a checksum over what it is.
+//!
+//! ```text
+//! version (2) | length of the payload (4) | checksum (16) | payload
+//! ```
+//!
+//! in network byte order. The checksum is the start of SHA-256 over the kind's name, the version, the length and the
+//! payload, so that a record of one kind does not pass for one of another.
+
+use causeway_catalog::{Catalog, Command};
+use causeway_wire::CodecError;
+use causeway_wire::codec::{from_slice_unlimited, to_vec_unlimited};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use sha2::{Digest, Sha256};
+
+const CHECKSUM_LEN: usize = 16;
+const HEADER_LEN: usize = 2 + 4 + CHECKSUM_LEN;
+
+/// What a record is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RecordKind {
+    /// Whose database it is.
+    Identity,
+    /// The last vote.
+    Vote,
+    /// The last log id that is known to be committed.
+    Committed,
+    /// The last log id that was purged.
+    Purged,
+    /// One log entry.
+    Entry,
+    /// What a snapshot covers.
+    SnapshotMeta,
+    /// A whole catalog.
+    Snapshot,
+    /// A backup.
+    Backup,
+}
+
+impl RecordKind {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Identity => "identity",
+            Self::Vote => "vote",
+            Self::Committed => "committed mark",
+            Self::Purged => "purge mark",
+            Self::Entry => "log entry",
+            Self::SnapshotMeta => "snapshot description",
+            Self::Snapshot => "snapshot",
+            Self::Backup => "backup",
+        }
+    }
+
+    /// How many zero bytes make a payload of `version` one of the present version, if this release reads it.
+    fn missing_bytes(self, version: u16) -> Option<usize> {
+        match self {
+            Self::Snapshot => Catalog::missing_fields(version),
+            _ => (version == self.version()).then_some(0),
+        }
+    }
+
+    /// The newest version that this release reads, which it writes, too, but for a catalog that an older one has room for.
+    pub(crate) fn version(self) -> u16 {
+        match self {
+            Self::Entry => Command::VERSION,
+            Self::Snapshot => Catalog::VERSION,
+            _ => 1,
+        }
+    }
+}
+
+/// Why a record was not accepted.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum RecordError {
+    #[error("{0} bytes are too few for a record")]
+    Short(usize),
+    #[error("it announces {announced} bytes and has {found}")]
+    Length { announced: usize, found: usize },
+    #[error("its checksum does not match")]
+    Checksum,
+    #[error("it has version {found} and this release knows {known}")]
+    Version { found: u16, known: u16 },
+    #[error(transparent)]
+    Codec(#[from] CodecError),
+}
+
+fn checksum(kind: RecordKind, head: &[u8], payload: &[u8]) -> [u8; CHECKSUM_LEN] {
+    let mut hash = Sha256::new();
+    hash.update(kind.name().as_bytes());
+    hash.update([0]);
+    hash.update(head);
+    hash.update(payload);
+    let mut sum = [0; CHECKSUM_LEN];
+    sum.copy_from_slice(&hash.finalize()[..CHECKSUM_LEN]);
+    sum
+}
+
+/// The record of `value`.
+pub(crate) fn encode_record<T: Serialize>(kind: RecordKind, value: &T) -> Result<Vec<u8>, CodecError> {
+    wrap(kind, kind.version(), &to_vec_unlimited(value)?)
+}
+
+/// The record of a catalog, in the oldest layout that has room for it.
+pub(crate) fn encode_catalog(catalog: &Catalog) -> Result<Vec<u8>, CodecError> {
+    let payload = to_vec_unlimited(catalog)?;
+    let version = catalog.layout();
+    let missing_bytes = Catalog::missing_fields(version).unwrap_or_default();
+    wrap(RecordKind::Snapshot, version, &payload[..payload.len().saturating_sub(missing_bytes)])
+}
+
+fn wrap(kind: RecordKind, version: u16, payload: &[u8]) -> Result<Vec<u8>, CodecError> {
+    let too_large = CodecError::TooLarge { what: kind.name(), size: payload.len() };
+    let length = u32::try_from(payload.len()).map_err(|_| too_large)?;
+    let mut record = Vec::with_capacity(HEADER_LEN + payload.len());
+    record.extend_from_slice(&version.to_be_bytes());
+    record.extend_from_slice(&length.to_be_bytes());
+    let sum = checksum(kind, &record, payload);
+    record.extend_from_slice(&sum);
+    record.extend_from_slice(payload);
+    Ok(record)
+}
+
+/// A record as another release might write it.
+#[cfg(test)]
+pub(crate) fn seal_as(kind: RecordKind, version: u16, payload: &[u8]) -> Vec<u8> {
+    wrap(kind, version, payload).unwrap()
+}
+
+/// The value of a record, which may be damaged or of another release.
+pub(crate) fn decode_record<T: DeserializeOwned>(kind: RecordKind, record: &[u8]) -> Result<T, RecordError> {
+    let (head, payload) = record.split_at_checked(HEADER_LEN).ok_or(RecordError::Short(record.len()))?;
+    let (head, sum) = head.split_at(HEADER_LEN - CHECKSUM_LEN);
+    let announced = u32::from_be_bytes([head[2], head[3], head[4], head[5]]) as usize;
+    if announced != payload.len() {
+        return Err(RecordError::Length { announced, found: payload.len() });
+    }
+    if checksum(kind, head, payload) != *sum {
+        return Err(RecordError::Checksum);
+    }
+    // after the checksum: a damaged version is damage, not a later release
+    let found = u16::from_be_bytes([head[0], head[1]]);
+    match kind.missing_bytes(found) {
+        Some(0) => Ok(from_slice_unlimited(payload)?),
+        Some(zeros) => Ok(from_slice_unlimited(&[payload, &vec![0; zeros]].concat())?),
+        None => Err(RecordError::Version { found, known: kind.version() }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn a_record_reads_back_and_no_changed_bit_passes(text in ".{0,40}", at: prop::sample::Index, bit in 0u8..8) {
+            let mut record = encode_record(RecordKind::Vote, &text).unwrap();
+            prop_assert_eq!(decode_record::<String>(RecordKind::Vote, &record).unwrap(), text);
+            let at = at.index(record.len());
+            record[at] ^= 1 << bit;
+            prop_assert!(decode_record::<String>(RecordKind::Vote, &record).is_err());
+        }
+
+        #[test]
+        fn any_bytes_are_refused_without_a_panic(bytes: Vec<u8>) {
+            prop_assert!(decode_record::<Vec<String>>(RecordKind::Entry, &bytes).is_err());
+        }
+    }
+
+    #[test]
+    fn a_record_of_one_kind_is_not_one_of_another() {
+        let record = encode_record(RecordKind::Purged, &7u64).unwrap();
+        assert_eq!(decode_record::<u64>(RecordKind::Committed, &record), Err(RecordError::Checksum));
+    }
+
+    #[test]
+    fn a_snapshot_of_before_access_policies_and_routes_is_read() {
+        let hex: String = include_str!("../tests/catalog.1.hex").split_whitespace().collect();
+        let bytes: Vec<u8> =
+            (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect();
+        let catalog: Catalog =
+            decode_record(RecordKind::Snapshot, &seal_as(RecordKind::Snapshot, 1, &bytes)).unwrap();
+        assert!(catalog.cluster().is_some() && catalog.vip_count() > 0 && catalog.exports().count() > 0);
+        assert_eq!((catalog.access_policies_after(None).count(), catalog.routes_after(None).count()), (0, 0));
+        assert_eq!(
+            decode_record::<Catalog>(
+                RecordKind::Snapshot,
+                &encode_record(RecordKind::Snapshot, &catalog).unwrap()
+            ),
+            Ok(catalog)
+        );
+    }
+
+    #[test]
+    fn a_later_version_is_told_from_damage() {
+        let record = seal_as(RecordKind::Vote, 9, b"new");
+        assert_eq!(
+            decode_record::<u64>(RecordKind::Vote, &record),
+            Err(RecordError::Version { found: 9, known: 1 })
+        );
+    }
+}

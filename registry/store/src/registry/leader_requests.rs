@@ -1,0 +1,214 @@
+//! What only a leader can do: done here when this node leads, else asked of the one that does.
+
+use super::Registry;
+use crate::RaftCallError;
+use crate::message::{LeaderError, LeaderReply, LeaderRequest, MAX_COMMAND_LEN, decode};
+use crate::network::ping;
+use crate::propose::{CommittedChange, ProposeError};
+use crate::raft::{ApplyResult, RaftReadError, RaftWriteError};
+use causeway_catalog::Command;
+use causeway_model::{NodeId, Revision};
+use causeway_wire::codec::to_vec_unlimited;
+use futures_util::future::join_all;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+/// Between two looks for a leader.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// How long a node may take to show that it answers at all.
+const PING_TIMEOUT: Duration = Duration::from_millis(250);
+
+impl Registry {
+    /// Has the leader do `request`, waiting for one to be elected as long as an election takes.
+    pub(super) async fn execute_on_leader(
+        &self,
+        request: LeaderRequest,
+        within: Duration,
+    ) -> Result<LeaderReply, ProposeError> {
+        check_size(&request)?;
+        let deadline = Instant::now() + within;
+        let leader_wait = match request {
+            // the lead may have to change hands on the way
+            LeaderRequest::Members(_) => within,
+            LeaderRequest::Propose(_) | LeaderRequest::ReadIndex => self.inner.timing.leaderless_timeout(),
+        };
+        let give_up = Instant::now() + leader_wait.min(within.saturating_sub(PING_TIMEOUT));
+        loop {
+            let attempt = match self.leader()? {
+                Some(node) if node == self.inner.node => self.execute_as_leader(&request, deadline).await,
+                Some(node) => self.forward_to_leader(node, &request, deadline).await,
+                None => Err(LeaderError::NotLeader),
+            };
+            match attempt {
+                Ok(reply) => return Ok(reply),
+                Err(LeaderError::Error(error)) => return Err(error),
+                Err(LeaderError::NotLeader) if Instant::now() >= give_up => {
+                    return Err(self.no_leader_error().await);
+                }
+                Err(LeaderError::NotLeader) => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// The leader that this node knows of.
+    fn leader(&self) -> Result<Option<NodeId>, ProposeError> {
+        let metrics = self.inner.raft.metrics();
+        let metrics = metrics.borrow();
+        if metrics.running_state.is_err() || self.inner.disk.failure().borrow().is_some() {
+            return Err(ProposeError::failed(self.stop_cause()));
+        }
+        Ok(metrics.current_leader.map(NodeId))
+    }
+
+    /// Does `request` as the leader. The whole of it happens here or nothing: it is never passed on.
+    pub(super) async fn execute_as_leader(
+        &self,
+        request: &LeaderRequest,
+        deadline: Instant,
+    ) -> Result<LeaderReply, LeaderError> {
+        if self.inner.transferring.load(Ordering::SeqCst) {
+            return Err(LeaderError::NotLeader);
+        }
+        match request {
+            LeaderRequest::ReadIndex => self.confirm_leadership(deadline).await.map(LeaderReply::Index),
+            LeaderRequest::Propose(command) => {
+                self.check_supported(&command.body)?;
+                self.check_majority(deadline).await?;
+                self.write(command.clone(), deadline).await.map(LeaderReply::Proposed)
+            }
+            LeaderRequest::Members(change) => {
+                self.confirm_leadership(deadline).await?;
+                self.change_members(change, deadline).await.map(|()| LeaderReply::Done)
+            }
+        }
+    }
+
+    /// A leader that has lost its majority does not know it: finds out before anything enters the log.
+    async fn check_majority(&self, deadline: Instant) -> Result<(), LeaderError> {
+        let answered = self.inner.raft.metrics().borrow().millis_since_quorum_ack.map(Duration::from_millis);
+        if answered.is_some_and(|time| time <= self.inner.timing.heartbeat * 2) {
+            return Ok(());
+        }
+        self.confirm_leadership(deadline).await.map(drop)
+    }
+
+    /// Makes sure that a majority follows this node, and returns the index up to which everything is committed.
+    async fn confirm_leadership(&self, deadline: Instant) -> Result<u64, LeaderError> {
+        let until = deadline.min(Instant::now() + self.inner.timing.election_max);
+        match timeout_at(until, self.inner.raft.get_read_log_id()).await {
+            Ok(Ok((index, _))) => Ok(index.map_or(0, |id| id.index)),
+            Ok(Err(RaftReadError::Fatal(_))) => Err(ProposeError::failed(self.stop_cause()).into()),
+            Ok(Err(RaftReadError::APIError(_))) | Err(_) => Err(LeaderError::NotLeader),
+        }
+    }
+
+    async fn write(&self, command: Command, deadline: Instant) -> Result<CommittedChange, LeaderError> {
+        let written = timeout_at(deadline, self.inner.raft.client_write(command)).await;
+        let response = match written {
+            Ok(Ok(response)) => response,
+            // a group of one cannot lose the entry after it was taken: it never was
+            Ok(Err(RaftWriteError::APIError(_))) if self.is_sole_voter() => {
+                return Err(LeaderError::NotLeader);
+            }
+            Ok(Err(RaftWriteError::APIError(error))) => {
+                return Err(ProposeError::Timeout {
+                    cause: format!("leadership was lost meanwhile ({error})"),
+                }
+                .into());
+            }
+            Ok(Err(RaftWriteError::Fatal(_))) => return Err(ProposeError::failed(self.stop_cause()).into()),
+            Err(_) => {
+                return Err(
+                    ProposeError::Timeout { cause: "no majority confirmed it in time".to_owned() }.into()
+                );
+            }
+        };
+        to_committed(Revision(response.log_id.index), response.data).map_err(LeaderError::Error)
+    }
+
+    /// Asks `leader` to do `request`.
+    async fn forward_to_leader(
+        &self,
+        leader: NodeId,
+        request: &LeaderRequest,
+        deadline: Instant,
+    ) -> Result<LeaderReply, LeaderError> {
+        // a call into the void would leave the outcome unknown, so a leader that fell silent first has to show that it
+        // is there
+        let unresponsive = !self.leader_seen_recently(leader);
+        if unresponsive && !ping(&*self.inner.peers, leader, PING_TIMEOUT).await {
+            return Err(LeaderError::NotLeader);
+        }
+        let body = request.encode().map_err(|error| ProposeError::failed(error.to_string()))?;
+        let left = deadline.saturating_duration_since(Instant::now());
+        let call = timeout(left, self.inner.peers.call(leader, request.method(), body, left));
+        let reply = tokio::select! {
+            biased;
+            reply = call => reply.unwrap_or(Err(RaftCallError::Timeout)),
+            () = self.wait_leader_replaced(leader) => Err(RaftCallError::Timeout),
+        };
+        match reply {
+            Ok(reply) => decode::<Result<LeaderReply, LeaderError>>(&reply)
+                .map_err(|error| ProposeError::failed(error.to_string()))?,
+            Err(RaftCallError::Unreachable(_)) => Err(LeaderError::NotLeader),
+            Err(RaftCallError::Timeout) if request.is_idempotent() => Err(LeaderError::NotLeader),
+            Err(RaftCallError::Timeout) => {
+                Err(ProposeError::Timeout { cause: format!("the leader, node {leader}, did not answer") }
+                    .into())
+            }
+            // said before anything was done
+            Err(RaftCallError::Refused { reason, .. }) if reason == super::serve::STOPPED => {
+                Err(LeaderError::NotLeader)
+            }
+            Err(error) => Err(ProposeError::failed(format!("node {leader}: {error}")).into()),
+        }
+    }
+
+    /// Waits until somebody else leads and `leader` has had the time to say so.
+    async fn wait_leader_replaced(&self, leader: NodeId) {
+        let mut metrics = self.inner.raft.metrics();
+        let other = |leads: Option<u64>| leads.is_some_and(|leads| leads != leader.0);
+        let wait_leader_replaced = metrics.wait_for(|metrics| other(metrics.current_leader)).await.is_ok();
+        match wait_leader_replaced {
+            true => sleep(POLL_INTERVAL).await,
+            // the engine ended: the call has its own end
+            false => std::future::pending().await,
+        }
+    }
+
+    /// Whether `leader` spoke so lately that it is asked without looking whether it is there.
+    pub(crate) fn leader_seen_recently(&self, leader: NodeId) -> bool {
+        self.leader_seen_within(leader, self.inner.timing.heartbeat * 2)
+    }
+
+    /// Counts the voters that answer, for the operator.
+    async fn no_leader_error(&self) -> ProposeError {
+        let voters = self.voters();
+        if voters.is_empty() {
+            return ProposeError::NotInitialised;
+        }
+        let others = voters.iter().filter(|&&voter| voter != self.inner.node);
+        let pings = others.map(|&voter| ping(&*self.inner.peers, voter, PING_TIMEOUT));
+        let others = join_all(pings).await.into_iter().filter(|&answered| answered).count();
+        let answering = others + usize::from(voters.contains(&self.inner.node));
+        ProposeError::NoLeader { answering, voters: voters.len() }
+    }
+}
+
+fn check_size(request: &LeaderRequest) -> Result<(), ProposeError> {
+    let LeaderRequest::Propose(command) = request else { return Ok(()) };
+    let size = to_vec_unlimited(command).map_err(|error| ProposeError::failed(error.to_string()))?.len();
+    if size > MAX_COMMAND_LEN {
+        return Err(ProposeError::TooLarge { size, max: MAX_COMMAND_LEN });
+    }
+    Ok(())
+}
+
+fn to_committed(revision: Revision, reply: ApplyResult) -> Result<CommittedChange, ProposeError> {
+    match reply {
+        Some(Ok(outcome)) => Ok(CommittedChange { revision, outcome }),
+        Some(Err(refusal)) => Err(refusal.into()),
+        None => Err(ProposeError::failed("the log holds no command where this one was put")),
+    }
+}

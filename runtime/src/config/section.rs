@@ -1,0 +1,353 @@
+//! One table of a configuration file, read key by key.
+
+use super::errors::ConfigError;
+use super::secret::Secret;
+use super::suggest::closest;
+use super::tree::{TomlKeys, TomlNode, TomlTable, TomlValue};
+use super::type_hints::type_hint;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::rc::Rc;
+use std::str::FromStr;
+
+/// A table of the file. Every method that reads a key makes that key known; a value that does not parse is noted as a
+/// mistake and reads as absent, so that reading goes on. Clones and sub-tables share the notes.
+///
+/// Strings, numbers, booleans and dates all parse through `FromStr`, as flags do.
+#[derive(Clone, Debug)]
+pub struct ConfigSection {
+    table: TomlTable,
+    errors: Rc<RefCell<Vec<ConfigError>>>,
+    /// The keys that lead here, ending with a dot unless empty.
+    prefix: String,
+    /// Where the table is written, if it is.
+    line: Option<usize>,
+}
+
+impl ConfigSection {
+    pub(super) fn root(table: TomlTable) -> Self {
+        Self { table, errors: Rc::default(), prefix: String::new(), line: None }
+    }
+
+    /// Whether the key is written. Does not make it known.
+    pub fn has(&self, key: &str) -> bool {
+        self.table.borrow().entries.contains_key(key)
+    }
+
+    /// The value of `key`, if it is written and parses.
+    pub fn optional<T>(&self, key: &str) -> Option<T>
+    where
+        T: FromStr<Err: fmt::Display> + 'static,
+    {
+        self.with_node(key, |node| self.parse(&self.full_key(key), node)).flatten()
+    }
+
+    /// The value of `key`, or `default` if it is not written.
+    pub fn or<T>(&self, key: &str, default: T) -> T
+    where
+        T: FromStr<Err: fmt::Display> + 'static,
+    {
+        self.optional(key).unwrap_or(default)
+    }
+
+    /// The value of `key`. Notes a mistake if it is not written.
+    pub fn required<T>(&self, key: &str) -> Option<T>
+    where
+        T: FromStr<Err: fmt::Display> + 'static,
+    {
+        if !self.has(key) {
+            self.mark_known(key);
+            self.record_missing(key, "required, but missing");
+            return None;
+        }
+        self.optional(key)
+    }
+
+    /// The flag if it was given, else the value of `key`, which is checked even when the flag wins.
+    pub fn merged<T>(&self, key: &str, flag: Option<T>) -> Option<T>
+    where
+        T: FromStr<Err: fmt::Display> + 'static,
+    {
+        let written = self.optional(key);
+        flag.or(written)
+    }
+
+    /// [`ConfigSection::merged`], where one of both is required. The flag is taken to be `--KEY`.
+    pub fn merged_required<T>(&self, key: &str, flag: Option<T>) -> Option<T>
+    where
+        T: FromStr<Err: fmt::Display> + 'static,
+    {
+        if flag.is_none() && !self.has(key) {
+            self.mark_known(key);
+            self.record_missing(
+                key,
+                &format!("required, but missing: write it in the file or give --{}", key.replace('_', "-")),
+            );
+            return None;
+        }
+        self.merged(key, flag)
+    }
+
+    /// The values of an array. A single value stands for an array of one; an absent key is an empty array. Each item that
+    /// does not parse is a mistake of its own.
+    pub fn list<T>(&self, key: &str) -> Vec<T>
+    where
+        T: FromStr<Err: fmt::Display> + 'static,
+    {
+        let read = self.with_node(key, |node| match &node.value {
+            TomlValue::List(items) => self.items(key, items, |name, item| self.parse(name, item)),
+            _ => self.parse(&self.full_key(key), node).into_iter().collect(),
+        });
+        read.unwrap_or_default()
+    }
+
+    /// The flags if any were given, else the array, which is checked even when the flags win.
+    pub fn merged_list<T>(&self, key: &str, flags: Vec<T>) -> Vec<T>
+    where
+        T: FromStr<Err: fmt::Display> + 'static,
+    {
+        let written = self.list(key);
+        if flags.is_empty() { written } else { flags }
+    }
+
+    /// The value of `key` as a secret: mistakes do not show it.
+    pub fn secret<T>(&self, key: &str) -> Option<Secret<T>>
+    where
+        T: FromStr + 'static,
+    {
+        let read = self.with_node(key, |node| {
+            let parsed = match &node.value {
+                TomlValue::Scalar(text) => text.parse::<Secret<T>>().map_err(|error| error.to_string()),
+                other => Err(format!("write a single value, not {}", other.describe())),
+            };
+            parsed
+                .map_err(|problem| self.record_error(self.full_key(key), None, problem, Some(node.line)))
+                .ok()
+        });
+        read.flatten()
+    }
+
+    /// A table with keys of the user's choice, such as labels. Empty if it is not written.
+    pub fn map<T>(&self, key: &str) -> BTreeMap<String, T>
+    where
+        T: FromStr<Err: fmt::Display> + 'static,
+    {
+        let section = self.table(key);
+        let mut keys = section.table.borrow_mut();
+        keys.open = true;
+        let parse = |(key, node): (&String, &TomlNode)| {
+            Some((key.clone(), section.parse(&section.full_key(key), node)?))
+        };
+        keys.entries.iter().filter_map(parse).collect()
+    }
+
+    /// The table `key`; one without keys if it is not written.
+    pub fn table(&self, key: &str) -> Self {
+        let read = self.with_node(key, |node| match &node.value {
+            TomlValue::Table(table) => Some(self.sub(&self.full_key(key), table, node.line)),
+            _ => {
+                self.record_invalid(
+                    &self.full_key(key),
+                    node,
+                    &format!("write a table [{}]", self.full_key(key)),
+                );
+                None
+            }
+        });
+        read.flatten().unwrap_or_else(|| self.sub(&self.full_key(key), &TomlTable::default(), None))
+    }
+
+    /// The tables of the array `[[key]]`. Empty if it is not written.
+    pub fn tables(&self, key: &str) -> Vec<Self> {
+        let rule = || format!("write tables [[{}]]", self.full_key(key));
+        let read = self.with_node(key, |node| match &node.value {
+            TomlValue::List(items) => self.items(key, items, |name, item| match &item.value {
+                TomlValue::Table(table) => Some(self.sub(name, table, item.line)),
+                _ => {
+                    self.record_invalid(name, item, &rule());
+                    None
+                }
+            }),
+            _ => {
+                self.record_invalid(&self.full_key(key), node, &rule());
+                Vec::new()
+            }
+        });
+        read.unwrap_or_default()
+    }
+
+    /// The value of the flag `--KEY` as it was given; a mistake under that name if it does not parse.
+    pub fn flag<T>(&self, key: &str, given: &str) -> Option<T>
+    where
+        T: FromStr<Err: fmt::Display> + 'static,
+    {
+        let parsed = given.parse::<T>();
+        let told = |error| type_hint::<T>().map_or_else(|| format!("{error}"), str::to_owned);
+        parsed
+            .map_err(|error| {
+                self.record_error(format!("--{key}"), Some(display_value(given)), told(error), None)
+            })
+            .ok()
+    }
+
+    /// Whether a mistake in `key`, in an item of it or in its flag was noted: then it is not missing.
+    pub fn is_rejected(&self, key: &str) -> bool {
+        let (flag, name) = (format!("--{key}"), self.full_key(key));
+        let of_key = |noted: &str| match noted.strip_prefix(&name) {
+            Some(rest) => rest.is_empty() || rest.starts_with('['),
+            None => noted == flag,
+        };
+        self.errors.borrow().iter().any(|error| of_key(&error.key))
+    }
+
+    /// Notes a mistake that the type of a value does not show: out of bounds, or at odds with another key. `key` may be
+    /// one that is not written.
+    pub fn reject(&self, key: &str, problem: impl Into<String>) {
+        let problem = problem.into();
+        match self.table.borrow().entries.get(key) {
+            Some(node) => {
+                self.record_error(self.full_key(key), Some(node.excerpt.clone()), problem, Some(node.line))
+            }
+            None => self.record_error(self.full_key(key), None, problem, self.line),
+        }
+    }
+
+    /// Gives `key` a value in place of the one that is written; the key of a table is `TABLE.KEY`.
+    pub(super) fn set(&self, key: &str, value: &str) {
+        // it stands on no line
+        let node = |body| TomlNode { line: 0, excerpt: display_value(value), value: body };
+        let mut keys = self.table.borrow_mut();
+        let Some((table, rest)) = key.split_once('.') else {
+            keys.entries.insert(key.to_owned(), node(TomlValue::Scalar(value.to_owned())));
+            return;
+        };
+        let entry = keys.entries.entry(table.to_owned());
+        let entry = entry.or_insert_with(|| node(TomlValue::Table(TomlTable::default())));
+        // what is no table is reported when it is read
+        if let TomlValue::Table(table) = &entry.value {
+            Self::root(table.clone()).set(rest, value);
+        }
+    }
+
+    /// The keys that somebody asked for, here and in the tables that are written.
+    pub(super) fn known_keys(&self) -> Vec<String> {
+        let keys = self.table.borrow();
+        let known_keys =
+            keys.known.iter().flat_map(|key| match keys.entries.get(key).map(|node| &node.value) {
+                Some(TomlValue::Table(table)) => self.sub(&self.full_key(key), table, None).known_keys(),
+                _ => vec![self.full_key(key)],
+            });
+        known_keys.collect()
+    }
+
+    pub(super) fn take_errors(&self) -> Vec<ConfigError> {
+        self.errors.take()
+    }
+
+    /// Notes the keys that nobody asked for, here and in every table below.
+    pub(super) fn report_unknown(&self) {
+        let keys = self.table.borrow();
+        for (key, node) in &keys.entries {
+            if keys.open || keys.known.contains(key) {
+                self.report_below(key, node);
+            } else {
+                self.record_error(self.full_key(key), None, unknown_key_message(key, &keys), Some(node.line));
+            }
+        }
+    }
+
+    fn report_below(&self, key: &str, node: &TomlNode) {
+        match &node.value {
+            TomlValue::Scalar(_) => {}
+            TomlValue::Table(table) => {
+                let read = table.borrow().read;
+                if read {
+                    self.sub(&self.full_key(key), table, node.line).report_unknown();
+                }
+            }
+            TomlValue::List(items) => {
+                for (index, item) in items.iter().enumerate() {
+                    self.report_below(&format!("{key}[{index}]"), item);
+                }
+            }
+        }
+    }
+
+    fn sub(&self, name: &str, table: &TomlTable, line: impl Into<Option<usize>>) -> Self {
+        table.borrow_mut().read = true;
+        let (table, errors) = (table.clone(), self.errors.clone());
+        Self { table, errors, prefix: format!("{name}."), line: line.into() }
+    }
+
+    fn full_key(&self, key: &str) -> String {
+        format!("{}{key}", self.prefix)
+    }
+
+    fn mark_known(&self, key: &str) {
+        self.table.borrow_mut().known.insert(key.to_owned());
+    }
+
+    fn with_node<R>(&self, key: &str, read: impl FnOnce(&TomlNode) -> R) -> Option<R> {
+        self.mark_known(key);
+        self.table.borrow().entries.get(key).map(read)
+    }
+
+    fn items<T>(&self, key: &str, items: &[TomlNode], read: impl Fn(&str, &TomlNode) -> Option<T>) -> Vec<T> {
+        let read = |(index, item)| read(&format!("{}[{index}]", self.full_key(key)), item);
+        items.iter().enumerate().filter_map(read).collect()
+    }
+
+    fn parse<T>(&self, name: &str, node: &TomlNode) -> Option<T>
+    where
+        T: FromStr<Err: fmt::Display> + 'static,
+    {
+        let TomlValue::Scalar(text) = &node.value else {
+            self.record_invalid(name, node, &format!("write a single value, not {}", node.value.describe()));
+            return None;
+        };
+        match text.parse() {
+            Ok(value) => Some(value),
+            Err(error) => {
+                let problem = type_hint::<T>().map_or_else(|| error.to_string(), str::to_owned);
+                self.record_invalid(name, node, &problem);
+                None
+            }
+        }
+    }
+
+    fn record_invalid(&self, name: &str, node: &TomlNode, problem: &str) {
+        self.record_error(name.to_owned(), Some(node.excerpt.clone()), problem.to_owned(), Some(node.line));
+    }
+
+    fn record_missing(&self, key: &str, problem: &str) {
+        self.record_error(self.full_key(key), None, problem.to_owned(), self.line);
+    }
+
+    fn record_error(&self, key: String, value: Option<String>, problem: String, line: Option<usize>) {
+        let line = line.filter(|line| *line > 0);
+        self.errors.borrow_mut().push(ConfigError { key, value, problem, line });
+    }
+}
+
+/// What was given on the command line, as a file would have it, cut.
+fn display_value(given: &str) -> String {
+    const MAX_LEN: usize = 60;
+    let quoted = format!("{given:?}");
+    if quoted.chars().count() <= MAX_LEN {
+        return quoted;
+    }
+    quoted.chars().take(MAX_LEN - 3).chain("...".chars()).collect()
+}
+
+fn unknown_key_message(key: &str, keys: &TomlKeys) -> String {
+    let unused = keys.known.iter().filter(|known| !keys.entries.contains_key(*known));
+    match closest(key, unused.map(String::as_str)) {
+        Some(meant) => format!("unknown key, did you mean {meant:?}?"),
+        None if keys.known.is_empty() => "unknown key".to_owned(),
+        None => {
+            let known: Vec<&str> = keys.known.iter().map(String::as_str).collect();
+            format!("unknown key, the keys here are {}", known.join(", "))
+        }
+    }
+}

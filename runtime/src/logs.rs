@@ -1,0 +1,198 @@
+//! Logs: one subscriber for the process, to standard error, as text or JSON lines.
+//!
+//! Owns where the filter comes from and the default, and that a standard error that nobody reads holds up no traffic. What is
+//! logged is up to each crate.
+
+mod access_log_queue;
+
+use access_log_queue::LogSink;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::io::IsTerminal;
+use std::str::FromStr;
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
+
+/// The filter if none is given: our own from `info`, libraries mostly from `warn`.
+pub const DEFAULT_FILTER: &str = "info";
+
+/// From which level libraries are logged where the filter says `info` or `warn` for everything and nothing of them: they report on each
+/// connection, openraft on each heartbeat to a node that is away. That it is away, and why, is said by us, once.
+const LIBRARY_DIRECTIVES: [&str; 10] = [
+    "openraft=warn",
+    "openraft::replication=off",
+    // it warns of each answer that a change of the members or the leader has overtaken, so at every join
+    "openraft::core::raft_core=error",
+    "openraft::engine::handler::replication_handler=error",
+    "quinn=warn",
+    "quinn_proto=warn",
+    "quinn_udp=error",
+    "rustls=warn",
+    "hyper=warn",
+    "h2=warn",
+];
+
+/// The flag and the variables that set the filter; the first that is set wins.
+const FILTER_SOURCES: [&str; 3] = ["--log", "CAUSEWAY_LOG", "RUST_LOG"];
+
+/// How log lines look.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LogFormat {
+    /// For people, in colour on a terminal.
+    #[default]
+    Text,
+    /// One JSON object a line, fields at the top.
+    Json,
+}
+
+impl fmt::Display for LogFormat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Text => "text",
+            Self::Json => "json",
+        })
+    }
+}
+
+impl FromStr for LogFormat {
+    type Err = LogError;
+
+    fn from_str(s: &str) -> Result<Self, LogError> {
+        match s {
+            "text" => Ok(Self::Text),
+            "json" => Ok(Self::Json),
+            _ => Err(LogError::Format(s.chars().take(60).collect())),
+        }
+    }
+}
+
+/// Why logs were not set up.
+#[derive(Debug, thiserror::Error)]
+pub enum LogError {
+    /// The filter does not parse.
+    #[error(
+        "invalid log filter {filter:?} from {from}: {problem}; write for example info or warn,causeway_gateway=debug"
+    )]
+    Filter {
+        /// The flag or variable that it came from.
+        from: &'static str,
+        /// The filter.
+        filter: String,
+        /// What is wrong with it.
+        problem: String,
+    },
+    /// The format is not known.
+    #[error("invalid log format {0:?}: write text or json")]
+    Format(String),
+    /// Logs are set up once.
+    #[error("logs are already set up: {0}")]
+    AlreadyInitialized(#[from] TryInitError),
+}
+
+impl LogError {
+    /// The stable name of this error.
+    pub fn reason(&self) -> &'static str {
+        match self {
+            Self::Filter { .. } => "log_filter",
+            Self::Format(_) => "log_format",
+            Self::AlreadyInitialized(_) => "log_again",
+        }
+    }
+}
+
+/// Sets up logs for the process. The filter is `filter`, else `CAUSEWAY_LOG`, else `RUST_LOG`, else
+/// [`DEFAULT_FILTER`]; an empty one counts as not given.
+///
+/// # Errors
+/// The filter is invalid, or logs are already set up.
+pub fn init_logs(filter: Option<&str>, format: LogFormat) -> Result<(), LogError> {
+    let variable = |index: usize| std::env::var(FILTER_SOURCES[index]).ok();
+    let filter = select_filter([filter.map(str::to_owned), variable(1), variable(2)])?;
+    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(LogSink::start());
+    match format {
+        LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).finish().try_init()?,
+        LogFormat::Json => lines.json().flatten_event(true).finish().try_init()?,
+    }
+    Ok(())
+}
+
+/// The filter from the first of [`FILTER_SOURCES`] that has one.
+fn select_filter(given: [Option<String>; 3]) -> Result<EnvFilter, LogError> {
+    let given = FILTER_SOURCES.into_iter().zip(given).filter_map(|(from, text)| Some((from, text?)));
+    let first = given.into_iter().find(|(_, text)| !text.trim().is_empty());
+    let (from, filter) = first.unwrap_or(("the default", DEFAULT_FILTER.to_owned()));
+    EnvFilter::builder().parse(with_libraries(&filter)).map_err(|error| LogError::Filter {
+        from,
+        problem: error.to_string(),
+        filter,
+    })
+}
+
+/// `filter` with those of [`LIBRARY_DIRECTIVES`] that it says nothing of, if it is for `info` or
+/// `warn`.
+fn with_libraries(filter: &str) -> String {
+    let level = |part: &str| ["info", "warn"].iter().any(|level| part.trim().eq_ignore_ascii_case(level));
+    if !filter.split(',').any(level) {
+        return filter.to_owned();
+    }
+    let library = |directive: &str| directive.split([':', '=']).next().unwrap_or_default().to_owned();
+    let named: Vec<String> = filter.split(',').map(|part| library(part.trim())).collect();
+    let added = LIBRARY_DIRECTIVES.into_iter().filter(|directive| !named.contains(&library(directive)));
+    std::iter::once(filter).chain(added).collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn some(text: &str) -> Option<String> {
+        Some(text.to_owned())
+    }
+
+    #[test]
+    fn the_flag_wins_then_our_variable_then_rusts() {
+        let chosen = |given| select_filter(given).unwrap().to_string();
+        assert_eq!(chosen([some("debug"), some("warn"), some("error")]), "debug");
+        assert_eq!(chosen([None, some("off"), some("error")]), "off");
+        assert_eq!(chosen([None, some(" "), some("error")]), "error");
+        assert!(chosen([None, None, None]).contains("quinn=warn"));
+    }
+
+    #[test]
+    fn libraries_say_less_unless_the_filter_names_them() {
+        for filter in ["info", "WARN", "causeway_gateway=debug, info"] {
+            let chosen = with_libraries(filter);
+            assert!(chosen.starts_with(filter) && chosen.contains(",openraft=warn,"), "{chosen}");
+        }
+        let chosen = with_libraries("info,openraft::replication=debug");
+        assert!(!chosen.contains("openraft=warn") && chosen.contains("quinn=warn"), "{chosen}");
+        for filter in ["debug", "error", "openraft=info", "off"] {
+            assert_eq!(with_libraries(filter), filter);
+        }
+    }
+
+    #[test]
+    fn an_invalid_filter_is_named_with_its_source() {
+        let error = select_filter([None, some("causeway=loud"), None]).unwrap_err();
+        assert_eq!(error.reason(), "log_filter");
+        let said = error.to_string();
+        assert!(said.starts_with("invalid log filter \"causeway=loud\" from CAUSEWAY_LOG: "), "{said}");
+    }
+
+    #[test]
+    fn formats_print_as_they_parse() {
+        for format in [LogFormat::Text, LogFormat::Json] {
+            assert_eq!(format.to_string().parse::<LogFormat>().unwrap(), format);
+            assert_eq!(serde_json::to_string(&format).unwrap(), format!("\"{format}\""));
+        }
+        assert!("xml".parse::<LogFormat>().unwrap_err().to_string().contains("write text or json"));
+    }
+
+    #[test]
+    fn logs_are_set_up_once() {
+        init_logs(Some("off"), LogFormat::Json).unwrap();
+        assert_eq!(init_logs(Some("off"), LogFormat::Text).unwrap_err().reason(), "log_again");
+        assert_eq!(init_logs(Some("a=b=c"), LogFormat::Text).unwrap_err().reason(), "log_filter");
+    }
+}

@@ -1,0 +1,148 @@
+//! Which candidates may be chosen at all, and from which tier.
+
+use super::EndpointCandidate;
+use crate::LocalityTier;
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+/// Whether an endpoint is ejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum EjectionStatus {
+    /// No.
+    Active,
+    /// It was, until then; one connection may try it.
+    TrialDue(Instant),
+    /// Until then, or as long as one tries it.
+    Ejected(Option<Instant>),
+}
+
+/// What became of each candidate.
+#[derive(Debug)]
+pub(super) struct Eligibility {
+    /// Whether each takes connections.
+    available: Vec<bool>,
+    /// Since when each is due for a trial.
+    due: Vec<Option<Instant>>,
+    /// The candidates of each tier, nearest first.
+    tiers: BTreeMap<LocalityTier, Vec<usize>>,
+}
+
+impl Eligibility {
+    /// Judges `candidates` by what `grade` says of each. No more than `most` percent of a tier's healthy ones stay ejected: of
+    /// the others, those whose time is over first take part.
+    pub(super) fn evaluate<K: Copy>(
+        candidates: &[EndpointCandidate<K>],
+        grade: impl Fn(K) -> EjectionStatus,
+        max_percent: u8,
+    ) -> Self {
+        let mut tiers: BTreeMap<LocalityTier, Vec<usize>> = BTreeMap::new();
+        for (at, candidate) in candidates.iter().enumerate() {
+            tiers.entry(candidate.tier).or_default().push(at);
+        }
+        let statuses: Vec<EjectionStatus> = candidates.iter().map(|candidate| grade(candidate.key)).collect();
+        let open =
+            |at: usize| candidates.get(at).is_some_and(|candidate| candidate.healthy && candidate.reachable);
+        let mut available: Vec<bool> =
+            (0..candidates.len()).map(|at| open(at) && statuses[at] == EjectionStatus::Active).collect();
+        for members in tiers.values() {
+            let mut out: Vec<(Option<Instant>, usize)> = Vec::new();
+            let mut count = 0;
+            for at in members.iter().copied().filter(|at| open(*at)) {
+                count += 1;
+                match statuses[at] {
+                    EjectionStatus::Active => {}
+                    EjectionStatus::TrialDue(until) => out.push((Some(until), at)),
+                    EjectionStatus::Ejected(until) => out.push((until, at)),
+                }
+            }
+            let others =
+                available.iter().enumerate().any(|(at, available)| *available && !members.contains(&at));
+            // those that are being tried come last: one connection is enough
+            out.sort_by_key(|(until, _)| (until.is_none(), *until));
+            let back = out.len().saturating_sub(max_ejected(count, max_percent, others));
+            out.iter().take(back).for_each(|(_, at)| available[*at] = true);
+        }
+        let due = statuses.iter().zip(candidates).map(|(grade, candidate)| match grade {
+            EjectionStatus::TrialDue(until)
+                if candidate.healthy && candidate.reachable && candidate.connected =>
+            {
+                Some(*until)
+            }
+            _ => None,
+        });
+        let due = due.collect();
+        Self { available, due, tiers }
+    }
+
+    /// The tiers, nearest first.
+    pub(super) fn tiers(&self) -> impl Iterator<Item = LocalityTier> {
+        self.tiers.keys().copied()
+    }
+
+    /// Whether the candidate at `at` takes connections.
+    pub(super) fn available(&self, at: usize) -> bool {
+        self.available.get(at).copied().unwrap_or(false)
+    }
+
+    /// From which candidates one is chosen, when the tiers have `shares`; and whether that is a trial. `None` if all were tried. One that
+    /// is not expected to take connections is better than none: what is known of it may be wrong.
+    pub(super) fn pool<K: Copy>(
+        &self,
+        candidates: &[EndpointCandidate<K>],
+        shares: &[(LocalityTier, f64)],
+        random: f64,
+    ) -> Option<(Vec<usize>, bool)> {
+        let untried = |at: &usize| candidates.get(*at).is_some_and(|candidate| !candidate.tried);
+        if let Some(at) = self.trial(shares).filter(untried) {
+            return Some((vec![at], true));
+        }
+        let drawn = draw_tier(shares, random);
+        let order: Vec<LocalityTier> = drawn.into_iter().chain(self.tiers()).collect();
+        let in_tier = |tier: LocalityTier, may: &dyn Fn(usize) -> bool| {
+            let members = self.tiers.get(&tier)?.iter().copied();
+            let pool: Vec<usize> = members.filter(|at| untried(at) && may(*at)).collect();
+            let up: Vec<usize> = pool.iter().copied().filter(|at| candidates[*at].connected).collect();
+            Some(if up.is_empty() { pool } else { up }).filter(|pool| !pool.is_empty())
+        };
+        let usable = |at: usize| self.available(at);
+        let ejected = |at: usize| candidates[at].healthy && candidates[at].reachable;
+        let unreachable = |at: usize| candidates[at].healthy;
+        let find = |may: &dyn Fn(usize) -> bool| order.iter().find_map(|tier| in_tier(*tier, may));
+        let pool = find(&usable)
+            .or_else(|| find(&ejected))
+            .or_else(|| find(&unreachable))
+            .or_else(|| find(&|_| true))?;
+        Some((pool, false))
+    }
+
+    /// Who is tried next: of the nearest tier that is not farther than those that have a share, who waits longest.
+    fn trial(&self, shares: &[(LocalityTier, f64)]) -> Option<usize> {
+        let farthest = shares.iter().filter(|(_, share)| *share > 0.0).map(|(tier, _)| *tier).max()?;
+        let waits = |members: &Vec<usize>| {
+            let due = members.iter().filter_map(|at| Some(((*self.due.get(*at)?)?, *at)));
+            due.min().map(|(_, at)| at)
+        };
+        self.tiers.range(..=farthest).find_map(|(_, members)| waits(members))
+    }
+}
+
+/// How many of `count` may stay ejected when `most` percent may. `others` is whether anybody else takes connections.
+fn max_ejected(count: usize, max_percent: u8, others: bool) -> usize {
+    if max_percent == 0 {
+        return 0;
+    }
+    let may = (count * usize::from(max_percent.min(100)) / 100).max(1);
+    if others { may } else { may.min(count.saturating_sub(1)) }
+}
+
+/// The tier that `random` falls on.
+fn draw_tier(shares: &[(LocalityTier, f64)], random: f64) -> Option<LocalityTier> {
+    let mut left = random;
+    for (tier, share) in shares {
+        left -= share;
+        if left < 0.0 {
+            return Some(*tier);
+        }
+    }
+    None
+}

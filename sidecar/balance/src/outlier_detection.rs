@@ -1,0 +1,251 @@
+//! Whether an endpoint is left alone because it failed.
+
+use crate::BalancerSettings;
+use std::time::{Duration, Instant};
+
+/// What an endpoint did wrong. What a gateway, a link or the caller did is none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum EndpointFault {
+    /// Its application takes no connections, or it says that it takes none itself: the next one would fare no better.
+    Refused,
+    /// It did not answer in time, while others of its cluster did.
+    Unresponsive,
+    /// A connection to it failed before it answered anything. That may happen, but not several times in a row.
+    Broken,
+}
+
+impl EndpointFault {
+    /// The word for metrics.
+    pub fn reason(self) -> &'static str {
+        match self {
+            Self::Refused => "refused",
+            Self::Unresponsive => "silent",
+            Self::Broken => "broken",
+        }
+    }
+}
+
+/// An endpoint was ejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ejection {
+    /// What it did last.
+    pub fault: EndpointFault,
+    /// For how long it is left alone.
+    pub duration: Duration,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OutlierState {
+    Active,
+    Ejected { until: Instant },
+    Trial,
+}
+
+/// The failures of one endpoint.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OutlierDetector {
+    state: OutlierState,
+    /// Failures in a row.
+    failures: u32,
+    /// Ejections, each not long after the last.
+    ejections: u32,
+    /// What began before this says nothing new.
+    counts_from: Option<Instant>,
+}
+
+impl Default for OutlierDetector {
+    fn default() -> Self {
+        Self { state: OutlierState::Active, failures: 0, ejections: 0, counts_from: None }
+    }
+}
+
+impl OutlierDetector {
+    /// Whether it takes its share.
+    pub(crate) fn is_active(&self) -> bool {
+        self.state == OutlierState::Active
+    }
+
+    /// Until when it is left alone; `None` if it is not.
+    pub(crate) fn ejected_until(&self) -> Option<Instant> {
+        match self.state {
+            OutlierState::Ejected { until: ejected_until } => Some(ejected_until),
+            OutlierState::Active | OutlierState::Trial => None,
+        }
+    }
+
+    /// Whether its time is over and nobody has tried it since.
+    pub(crate) fn is_due(&self, now: Instant) -> bool {
+        self.ejected_until().is_some_and(|until| until <= now)
+    }
+
+    /// It is tried with one connection.
+    pub(crate) fn start_trial(&mut self, now: Instant) {
+        self.state = OutlierState::Trial;
+        self.counts_from = Some(now);
+    }
+
+    /// The trial came to no result.
+    pub(crate) fn cancel_trial(&mut self, now: Instant) {
+        if self.state == OutlierState::Trial {
+            self.state = OutlierState::Ejected { until: now };
+        }
+    }
+
+    /// It took a connection. Returns whether that brings it back; then its next failure ejects it, unless it answers before.
+    pub(crate) fn accepted(&mut self, settings: &BalancerSettings) -> bool {
+        if self.state != OutlierState::Trial {
+            return false;
+        }
+        // what the trial comes to still counts: it may break after it was accepted
+        self.state = OutlierState::Active;
+        self.failures = settings.consecutive_failures.saturating_sub(1);
+        true
+    }
+
+    /// It did what it is there for.
+    pub(crate) fn answered(&mut self) {
+        self.failures = 0;
+    }
+
+    /// An attempt that began at `began` failed by its fault. `random` is from 0 to 1.
+    pub(crate) fn failed(
+        &mut self,
+        fault: EndpointFault,
+        (began, now): (Instant, Instant),
+        random: f64,
+        settings: &BalancerSettings,
+    ) -> Option<Ejection> {
+        let known = self.counts_from.is_some_and(|from| began < from);
+        if known || self.ejected_until().is_some_and(|until| now < until) {
+            return None;
+        }
+        self.failures = self.failures.saturating_add(1);
+        let enough = fault != EndpointFault::Broken || self.failures >= settings.consecutive_failures;
+        if !enough && self.state == OutlierState::Active {
+            return None;
+        }
+        // one that did well for as long as the longest ejection begins anew
+        let healthy_for = self.counts_from.map(|from| now.saturating_duration_since(from));
+        if self.state == OutlierState::Active
+            && healthy_for.is_none_or(|healthy_for| healthy_for >= settings.longest_ejection)
+        {
+            self.ejections = 0;
+        }
+        let doubled = settings.ejection.saturating_mul(1 << self.ejections.min(16));
+        let duration = doubled.min(settings.longest_ejection).mul_f64(0.8 + 0.4 * random.clamp(0.0, 1.0));
+        let until = now + duration;
+        self.ejections = self.ejections.saturating_add(1);
+        (self.state, self.counts_from, self.failures) = (OutlierState::Ejected { until }, Some(until), 0);
+        Some(Ejection { fault, duration })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIDDLE: f64 = 0.5;
+
+    fn ms(count: u64) -> Duration {
+        Duration::from_millis(count)
+    }
+
+    fn fail(outlier: &mut OutlierDetector, fault: EndpointFault, now: Instant) -> Option<Duration> {
+        outlier
+            .failed(fault, (now, now), MIDDLE, &BalancerSettings::default())
+            .map(|ejection| ejection.duration)
+    }
+
+    #[test]
+    fn one_refusal_is_enough_and_breaking_takes_three_in_a_row() {
+        let now = Instant::now();
+        assert_eq!(fail(&mut OutlierDetector::default(), EndpointFault::Refused, now), Some(ms(500)));
+        assert_eq!(fail(&mut OutlierDetector::default(), EndpointFault::Unresponsive, now), Some(ms(500)));
+        let mut outlier = OutlierDetector::default();
+        for _ in 0..5 {
+            assert_eq!(fail(&mut outlier, EndpointFault::Broken, now), None);
+            assert_eq!(fail(&mut outlier, EndpointFault::Broken, now), None);
+            outlier.answered();
+        }
+        for _ in 0..2 {
+            assert_eq!(fail(&mut outlier, EndpointFault::Broken, now), None);
+        }
+        assert_eq!(fail(&mut outlier, EndpointFault::Broken, now), Some(ms(500)));
+    }
+
+    #[test]
+    fn ejections_double_up_to_the_longest_and_begin_anew_after_good_times() {
+        let (mut outlier, mut now) = (OutlierDetector::default(), Instant::now());
+        let settings = BalancerSettings::default();
+        let mut lasted = Vec::new();
+        for _ in 0..8 {
+            let duration = fail(&mut outlier, EndpointFault::Refused, now).unwrap();
+            lasted.push(duration.as_millis());
+            assert!(!outlier.is_due(now + duration - ms(1)));
+            now += duration;
+            assert!(outlier.is_due(now));
+            outlier.start_trial(now);
+        }
+        assert_eq!(lasted, [500, 1000, 2000, 4000, 8000, 16_000, 30_000, 30_000]);
+        assert!(outlier.accepted(&settings) && outlier.is_active());
+        outlier.answered();
+        assert_eq!(fail(&mut outlier, EndpointFault::Refused, now + ms(30_000)), Some(ms(500)));
+    }
+
+    #[test]
+    fn what_began_before_says_nothing_new() {
+        let (mut outlier, now) = (OutlierDetector::default(), Instant::now());
+        let settings = BalancerSettings::default();
+        let ejected_until = now + fail(&mut outlier, EndpointFault::Refused, now).unwrap();
+        for _ in 0..100 {
+            assert_eq!(fail(&mut outlier, EndpointFault::Refused, now), None);
+        }
+        assert_eq!(
+            outlier.failed(EndpointFault::Refused, (now, ejected_until + ms(1)), MIDDLE, &settings),
+            None
+        );
+        outlier.start_trial(ejected_until);
+        assert_eq!(
+            outlier.failed(EndpointFault::Refused, (now, ejected_until + ms(2)), MIDDLE, &settings),
+            None
+        );
+        assert_eq!(fail(&mut outlier, EndpointFault::Refused, ejected_until + ms(3)), Some(ms(1000)));
+    }
+
+    #[test]
+    fn who_came_back_is_out_again_with_its_next_failure_unless_it_answered() {
+        let settings = BalancerSettings::default();
+        for answers in [false, true] {
+            let (mut outlier, now) = (OutlierDetector::default(), Instant::now());
+            let ejected_until = now + fail(&mut outlier, EndpointFault::Unresponsive, now).unwrap();
+            outlier.start_trial(ejected_until);
+            assert!(outlier.accepted(&settings));
+            if answers {
+                outlier.answered();
+            }
+            assert_eq!(fail(&mut outlier, EndpointFault::Broken, ejected_until + ms(1)).is_none(), answers);
+        }
+    }
+
+    #[test]
+    fn a_trial_that_breaks_after_it_was_accepted_has_failed() {
+        let (mut outlier, now, settings) =
+            (OutlierDetector::default(), Instant::now(), BalancerSettings::default());
+        let ejected_until = now + fail(&mut outlier, EndpointFault::Refused, now).unwrap();
+        outlier.start_trial(ejected_until);
+        assert!(outlier.accepted(&settings));
+        let ejection =
+            outlier.failed(EndpointFault::Broken, (ejected_until, ejected_until + ms(5)), MIDDLE, &settings);
+        assert_eq!(ejection.map(|ejection| ejection.duration), Some(ms(1000)));
+    }
+
+    #[test]
+    fn a_trial_without_a_result_is_made_again() {
+        let (mut outlier, now) = (OutlierDetector::default(), Instant::now());
+        fail(&mut outlier, EndpointFault::Refused, now).unwrap();
+        outlier.start_trial(now + ms(600));
+        assert!(!outlier.is_due(now + ms(700)));
+        outlier.cancel_trial(now + ms(800));
+        assert!(outlier.is_due(now + ms(800)));
+    }
+}

@@ -1,0 +1,142 @@
+//! Users and groups by name, and what else of the host a configuration depends on.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::process::Command;
+
+/// What a configuration needs to know of the host.
+pub trait HostInfo {
+    /// The number of user `name`.
+    fn uid(&self, name: &str) -> Option<u32>;
+    /// The number of group `name`.
+    fn gid(&self, name: &str) -> Option<u32>;
+    /// Whether loopback has an IPv6 address.
+    fn has_ipv6(&self) -> bool;
+    /// The default gateway of each family: in a pod of Kubernetes usually its node.
+    fn gateways(&self) -> Vec<IpAddr> {
+        Vec::new()
+    }
+}
+
+/// This host, as the calling thread sees it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LocalHost;
+
+impl HostInfo for LocalHost {
+    fn uid(&self, name: &str) -> Option<u32> {
+        look_up("passwd", name)
+    }
+
+    fn gid(&self, name: &str) -> Option<u32> {
+        look_up("group", name)
+    }
+
+    fn has_ipv6(&self) -> bool {
+        // of the thread, because threads can be in network namespaces of their own
+        let addresses = std::fs::read_to_string("/proc/thread-self/net/if_inet6").unwrap_or_default();
+        addresses.lines().any(|line| line.split_whitespace().next_back() == Some("lo"))
+    }
+
+    fn gateways(&self) -> Vec<IpAddr> {
+        let read =
+            |name: &str| std::fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default();
+        let v4 = default_gateway(&read("route")).map(IpAddr::from);
+        v4.into_iter().chain(default_gateway_v6(&read("ipv6_route")).map(IpAddr::from)).collect()
+    }
+}
+
+fn look_up(database: &str, name: &str) -> Option<u32> {
+    let file = std::fs::read_to_string(format!("/etc/{database}")).unwrap_or_default();
+    find_id(&file, name).or_else(|| {
+        // users that systemd makes as they are needed, or a directory service has, are in no file
+        let output = Command::new("getent").args([database, "--", name]).output().ok()?;
+        find_id(&String::from_utf8_lossy(&output.stdout), name)
+    })
+}
+
+/// The gateway of the default route in the lines of /proc/net/route: network, gateway and mask are numbers in the host's order of bytes.
+fn default_gateway(lines: &str) -> Option<Ipv4Addr> {
+    lines.lines().skip(1).find_map(|line| {
+        let mut fields = line.split_whitespace().skip(1);
+        let (network, gateway, mask) = (fields.next()?, fields.next()?, fields.nth(4)?);
+        let number = |text| u32::from_str_radix(text, 16).ok();
+        let is_default = number(network)? == 0 && number(mask)? == 0;
+        let gateway = Ipv4Addr::from(number(gateway)?.to_ne_bytes());
+        (is_default && !gateway.is_unspecified()).then_some(gateway)
+    })
+}
+
+/// The same in the lines of /proc/net/ipv6_route: network, its length, source network, its length,
+/// gateway.
+fn default_gateway_v6(lines: &str) -> Option<Ipv6Addr> {
+    lines.lines().find_map(|line| {
+        let mut fields = line.split_whitespace();
+        let (network, length, gateway) = (fields.next()?, fields.next()?, fields.nth(2)?);
+        let number = |text| u128::from_str_radix(text, 16).ok();
+        let is_default = number(network)? == 0 && number(length)? == 0;
+        let gateway = Ipv6Addr::from(number(gateway)?);
+        (is_default && !gateway.is_unspecified()).then_some(gateway)
+    })
+}
+
+/// The number of `name` in the lines of passwd(5) or group(5).
+fn find_id(lines: &str, name: &str) -> Option<u32> {
+    lines.lines().find_map(|line| {
+        let mut fields = line.split(':');
+        (fields.next() == Some(name)).then(|| fields.nth(1)?.parse().ok()).flatten()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_in_the_third_field() {
+        let passwd = "root:x:0:0:root:/root:/bin/sh\ncauseway:x:991:990::/:/sbin/nologin\nbad:x:y:\nshort";
+        assert_eq!(find_id(passwd, "root"), Some(0));
+        assert_eq!(find_id(passwd, "causeway"), Some(991));
+        for name in ["bad", "short", "cause", ""] {
+            assert_eq!(find_id(passwd, name), None, "{name}");
+        }
+    }
+
+    #[test]
+    fn the_default_gateway_is_that_of_the_route_to_everywhere() {
+        let head = "Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\tMTU\tWindow\tIRTT\n";
+        let number = |ip: [u8; 4]| format!("{:08X}", u32::from_ne_bytes(ip));
+        let route = |network, gateway, mask| {
+            format!(
+                "eth0\t{}\t{}\t0003\t0\t0\t0\t{}\t0\t0\t0\n",
+                number(network),
+                number(gateway),
+                number(mask)
+            )
+        };
+        let local = route([10, 244, 1, 0], [0; 4], [255, 255, 255, 0]);
+        let default = route([0; 4], [10, 244, 1, 1], [0; 4]);
+        assert_eq!(default_gateway(&format!("{head}{local}{default}")), Some([10, 244, 1, 1].into()));
+        assert_eq!(default_gateway(&format!("{head}{local}")), None);
+        assert_eq!(default_gateway(""), None);
+    }
+
+    #[test]
+    fn a_route_to_everywhere_may_be_of_ipv6() {
+        let none = "0".repeat(32);
+        let route = |network: &str, length: &str, gateway: &str| {
+            format!("{network} {length} {none} 00 {gateway} 00000400 00000001 00000000 00000003 eth0\n")
+        };
+        let gateway = "fd110001000100000000000000000001";
+        let local = route("fd110001000100000000000000000000", "40", &none);
+        let refused = route(&none, "00", &none);
+        let default = route(&none, "00", gateway);
+        let found = default_gateway_v6(&format!("{local}{refused}{default}"));
+        assert_eq!(found, Some("fd11:1:1::1".parse().unwrap()));
+        assert_eq!(default_gateway_v6(&format!("{local}{refused}")), None);
+    }
+
+    #[test]
+    fn root_is_everywhere() {
+        assert_eq!((LocalHost.uid("root"), LocalHost.gid("root")), (Some(0), Some(0)));
+        assert_eq!(LocalHost.uid("nobody-has-this-name"), None);
+    }
+}

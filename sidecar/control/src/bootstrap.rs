@@ -1,0 +1,309 @@
+//! The start: from a credential or a saved identity to the keys of this start.
+//!
+//! Owns what is checked before anything is sent, and the retrying: that no gateway can be reached is waited out, a refusal
+//! is not. How gateways are dialled and asked is in the modules below.
+
+mod dial;
+mod enroll;
+mod issued_svid;
+mod preflight;
+
+pub(crate) use enroll::{AttemptError, Enroller, clocks_agree};
+pub(crate) use issued_svid::verify_issued as accept_issue;
+
+use crate::client::{RouteCache, ServedPolicies};
+use crate::config::WorkloadConfig;
+use crate::credential::JoinCredential;
+use crate::error::BootstrapError;
+use crate::log_throttle::MessageThrottle;
+use crate::state_dir::{SavedState, StateDir, StateSnapshot};
+use crate::trust_bundles::trusted_bundles;
+use causeway_identity::{BundleStore, KeyPair, Svid, SvidSource, TrustBundle};
+use causeway_model::{ClusterFacts, ClusterId, Revision, TrustDomain, Vip, VipName};
+use causeway_runtime::Backoff;
+use causeway_transport::TransportSettings;
+use causeway_wire::control::{Assigned, Attached};
+use causeway_wire::view::ServiceView;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+const LOG_TARGET: &str = "causeway_client::bootstrap";
+
+/// How often a waiting sidecar says that it waits.
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+/// The shortest and the longest wait between rounds over the gateways.
+const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+
+/// A sidecar that has an identity and the keys of this start.
+pub struct JoinedSidecar {
+    pub(crate) config: WorkloadConfig,
+    pub(crate) svid: SvidSource,
+    pub(crate) bundles: BundleStore,
+    /// The revision that `bundles` are of.
+    pub(crate) trust_revision: Revision,
+    pub(crate) cluster: ClusterFacts,
+    pub(crate) attached: Attached,
+    pub(crate) services: Vec<ServiceView>,
+    pub(crate) vips: Vec<(VipName, Vip)>,
+    /// Who may do what on the services that it serves, as last known.
+    pub(crate) access: ServedPolicies,
+    /// What becomes of the requests for the services, as last known.
+    pub(crate) routes: RouteCache,
+    /// What a controller had it serve, as last known.
+    pub(crate) assigned: Option<Arc<Assigned>>,
+    pub(crate) state: Option<Arc<StateDir>>,
+    pub(crate) enroller: Enroller,
+}
+
+impl JoinedSidecar {
+    /// Its identity; what it renews later is seen through it too.
+    pub fn svid(&self) -> &SvidSource {
+        &self.svid
+    }
+
+    /// Whom it believes.
+    pub fn bundles(&self) -> &BundleStore {
+        &self.bundles
+    }
+
+    /// Its cluster.
+    pub fn cluster(&self) -> &ClusterFacts {
+        &self.cluster
+    }
+
+    /// What the gateway gave it: instance id, keys, gateways.
+    pub fn attached(&self) -> &Attached {
+        &self.attached
+    }
+}
+
+impl std::fmt::Debug for JoinedSidecar {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Joined")
+            .field("id", self.svid.current().id())
+            .field("cluster", &self.cluster.name)
+            .field("workload", &self.attached.workload)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The cluster that is to be joined.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ExpectedCluster {
+    pub(crate) id: ClusterId,
+    pub(crate) trust_domain: TrustDomain,
+}
+
+/// Makes the sidecar a member of its cluster: joins with its credential unless there is a saved
+/// identity that still lives, and attaches. `ip` is the overlay's: a free UDP port of it is used.
+/// Waits for as long as no gateway can be reached, and says so in the log; drop the future to give
+/// up. Call it on a tokio runtime.
+///
+/// # Errors
+/// A [`BootstrapError`] when waiting would not help.
+pub async fn bootstrap(
+    config: WorkloadConfig,
+    ip: IpAddr,
+    settings: &TransportSettings,
+) -> Result<JoinedSidecar, BootstrapError> {
+    preflight::check_service_count(&config)?;
+    let (state, saved) = match &config.state_dir {
+        Some(dir) => {
+            let (state, saved) = StateDir::open(dir, config.lock.clone())?;
+            (Some(Arc::new(state)), saved)
+        }
+        None => (None, SavedState::default()),
+    };
+    preflight::check_same_cluster(&config, saved.snapshot.as_ref())?;
+    let identity = preflight::usable_identity(&config, &saved, SystemTime::now())?;
+    let key = match (&state, &identity) {
+        (Some(state), None) => state.join_key()?,
+        (state, _) => {
+            // of a start that ended just before it would have done this
+            state.iter().for_each(|state| state.remove_join_key());
+            KeyPair::generate()?
+        }
+    };
+    let trust_revision = saved.snapshot.as_ref().map_or_else(Revision::default, |known| known.trust);
+    let vips = saved.snapshot.as_ref().map(|known| known.vips.clone()).unwrap_or_default();
+    let access = saved.snapshot.as_ref().map(|known| known.access.clone()).unwrap_or_default();
+    let routes = saved.snapshot.as_ref().map(|known| known.routes.clone()).unwrap_or_default();
+    let assigned = saved.snapshot.as_ref().and_then(|known| known.assigned.clone());
+    let (bundles, services, enroller) = prepare(&config, ip, settings, saved.snapshot, (key, identity))?;
+    let mut start = BootstrapState {
+        config,
+        bundles,
+        trust_revision,
+        services,
+        access,
+        routes,
+        assigned,
+        vips,
+        state,
+        enroller,
+        revoked: false,
+    };
+    let (cluster, attached) = start.attach_with_retry().await?;
+    start.enroller.close();
+    let svid = start.enroller.svid()?;
+    let BootstrapState {
+        mut config,
+        bundles,
+        trust_revision,
+        services,
+        access,
+        routes,
+        assigned,
+        vips,
+        state,
+        enroller,
+        ..
+    } = start;
+    // gateways elsewhere would each take it for a neighbour of their own
+    let near = attached.gateways.iter().find(|gateway| Some(gateway.node) == enroller.gateway());
+    config.locality = config.locality.or_else(|| near.map(|gateway| gateway.locality.clone()));
+    let joined = JoinedSidecar {
+        config,
+        svid,
+        bundles,
+        trust_revision,
+        cluster,
+        attached,
+        services,
+        access,
+        routes,
+        assigned,
+        vips,
+        state,
+        enroller,
+    };
+    tracing::info!(
+        target: LOG_TARGET,
+        id = %joined.svid.current().id(),
+        cluster = %joined.cluster.name,
+        workload = %joined.attached.workload,
+        "attached to the cluster"
+    );
+    Ok(joined)
+}
+
+fn prepare(
+    config: &WorkloadConfig,
+    ip: IpAddr,
+    settings: &TransportSettings,
+    known: Option<StateSnapshot>,
+    (key, identity): (KeyPair, Option<Svid>),
+) -> Result<(BundleStore, Vec<ServiceView>, Enroller), BootstrapError> {
+    let bundles = BundleStore::new();
+    let saved_bundles: Vec<TrustBundle> = known.iter().flat_map(|known| known.bundles.clone()).collect();
+    bundles.replace_all(saved_bundles)?;
+    let expected = preflight::expected_cluster(config, known.as_ref())?;
+    let gateways = known.as_ref().map_or(&[][..], |known| &known.gateways);
+    let pin = config.credential.as_ref().map(JoinCredential::pin);
+    let hosts = dial::hosts(gateways, pin.as_ref());
+    if let (true, Some(credential), Some(pin)) = (hosts.is_empty(), &config.credential, pin) {
+        let (with, command) = (credential.to_string(), credential.create_command());
+        return Err(BootstrapError::NoGateway { with, cluster: pin.cluster, command });
+    }
+    let svid = identity.map(SvidSource::new);
+    let enroller = Enroller::new(expected, config, hosts, key, svid, bundles.clone(), ip, settings.clone());
+    Ok((bundles, known.map(|known| known.services).unwrap_or_default(), enroller))
+}
+
+/// A start that is under way.
+struct BootstrapState {
+    config: WorkloadConfig,
+    bundles: BundleStore,
+    trust_revision: Revision,
+    services: Vec<ServiceView>,
+    access: ServedPolicies,
+    routes: RouteCache,
+    assigned: Option<Arc<Assigned>>,
+    vips: Vec<(VipName, Vip)>,
+    state: Option<Arc<StateDir>>,
+    enroller: Enroller,
+    /// The saved identity was refused as revoked, and given up.
+    revoked: bool,
+}
+
+impl BootstrapState {
+    async fn attach_with_retry(&mut self) -> Result<(ClusterFacts, Attached), BootstrapError> {
+        let mut backoff = Backoff::new(RETRY_BACKOFF.0, RETRY_BACKOFF.1);
+        let mut log_throttle = MessageThrottle::new(LOG_INTERVAL);
+        loop {
+            match self.try_attach().await {
+                Ok(done) => return Ok(done),
+                Err(AttemptError::Fatal(error)) => return Err(error),
+                Err(AttemptError::Retry(cause)) if log_throttle.allow(Instant::now()) => tracing::warn!(
+                    target: LOG_TARGET,
+                    cluster = %self.enroller.expected().trust_domain,
+                    cause,
+                    "no gateway takes this sidecar yet; it keeps trying"
+                ),
+                Err(AttemptError::Retry(_)) => {}
+            }
+            tokio::time::sleep(backoff.next_delay(rand::random())).await;
+        }
+    }
+
+    async fn try_attach(&mut self) -> Result<(ClusterFacts, Attached), AttemptError> {
+        preflight::check_token_expiry(&self.config, self.enroller.needs_to_join(), SystemTime::now())?;
+        if let Some(member) = self.enroller.join_if_needed().await? {
+            if !member.trusted_before {
+                self.trust_revision = Revision::default();
+            }
+            self.save(&member.cluster, &[])?;
+            if let Some(state) = &self.state {
+                state.save_identity(&self.enroller.svid()?.current()).map_err(BootstrapError::from)?;
+                state.remove_join_key();
+            }
+        }
+        let attached = self.enroller.attach(None).await;
+        if let Err(AttemptError::Fatal(BootstrapError::Revoked { cause })) = &attached {
+            self.discard_revoked_identity(cause)?;
+            return Err(AttemptError::Retry("the saved identity was revoked".to_owned()));
+        }
+        let (cluster, attached) = attached?;
+        self.save(&cluster, &attached.gateways)?;
+        Ok((cluster, attached))
+    }
+
+    /// After the saved identity was refused as revoked: the next try joins with the credential, once.
+    fn discard_revoked_identity(&mut self, cause: &str) -> Result<(), BootstrapError> {
+        let credential = self.config.credential.as_ref().filter(|_| !self.revoked);
+        let Some(credential) = credential else {
+            return Err(BootstrapError::Revoked { cause: cause.to_owned() });
+        };
+        preflight::check_token_scope(credential, &self.config)?;
+        tracing::warn!(target: LOG_TARGET, cause, with = %credential, "this workload's SVID was revoked, joining again");
+        self.revoked = true;
+        self.enroller.forget_identity(
+            self.state.as_ref().map_or_else(|| Ok(KeyPair::generate()?), |state| state.join_key())?,
+        );
+        Ok(())
+    }
+
+    fn save(
+        &self,
+        cluster: &ClusterFacts,
+        gateways: &[causeway_model::GatewayFacts],
+    ) -> Result<(), BootstrapError> {
+        let Some(state) = &self.state else { return Ok(()) };
+        let known = StateSnapshot {
+            cluster: cluster.clone(),
+            bundles: trusted_bundles(&self.bundles),
+            trust: self.trust_revision,
+            gateways: gateways.to_vec(),
+            services: self.services.clone(),
+            access: self.access.clone(),
+            routes: self.routes.clone(),
+            assigned: self.assigned.clone(),
+            vips: self.vips.clone(),
+        };
+        Ok(state.save_snapshot(&known)?)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,251 @@
+//! The gateways' addresses: names are resolved, and the overlay is told.
+//!
+//! A gateway that has fallen silent may come back at another address, so its name is resolved anew soon. An address that answers stays
+//! in use whatever name servers say.
+
+mod schedule;
+
+use super::shared_state::ClientState;
+use causeway_model::{GatewayFacts, HostPort};
+use causeway_transport::{GatewayPathStatus, MAX_ADDRESSES, OverlayGateway, resolve};
+use schedule::{GatewayLiveness, ResolveSchedule};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+const LOG_TARGET: &str = "causeway_client::control::directory";
+
+/// How often it is looked whether a name is to be resolved anew.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long one resolution may take.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The addresses of names, as last resolved.
+#[derive(Debug, Default)]
+struct GatewayAddressCache {
+    by_host: BTreeMap<HostPort, Vec<SocketAddr>>,
+}
+
+/// Keeps the overlay's gateways up to date until `token` is cancelled.
+pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
+    let mut gateways = shared.gateways.subscribe();
+    let (mut cache, mut last, mut schedule) =
+        (GatewayAddressCache::default(), Vec::new(), ResolveSchedule::default());
+    loop {
+        let facts = gateways.borrow_and_update().clone();
+        // those that need no resolver are told at once: a resolver may be reached through the mesh
+        update_overlay(&shared, cache.targets(&facts, &shared.overlay.gateways()), &mut last);
+        let named = cache.retain_current(&facts);
+        if named
+            && schedule.is_due(
+                Instant::now(),
+                GatewayLiveness::from_statuses(&shared.overlay.gateways()),
+                rand::random(),
+            )
+        {
+            let resolved = cache.refresh(&facts).await;
+            schedule.on_resolved(Instant::now(), resolved);
+            update_overlay(&shared, cache.targets(&facts, &shared.overlay.gateways()), &mut last);
+        }
+        let poll = async {
+            match named {
+                true => tokio::time::sleep(POLL_INTERVAL).await,
+                false => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            () = token.cancelled() => return,
+            // the picture has the sender, so this cannot fail
+            _ = gateways.changed() => schedule.reset(),
+            () = poll => {}
+        }
+    }
+}
+
+fn update_overlay(shared: &ClientState, targets: Vec<OverlayGateway>, last: &mut Vec<OverlayGateway>) {
+    if !targets.is_empty() && targets != *last {
+        tracing::debug!(target: LOG_TARGET, gateways = targets.len(), "the overlay's gateways changed");
+        shared.overlay.set_gateways(targets.clone());
+        *last = targets;
+    }
+}
+
+/// What came of resolving all names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ResolveOutcome {
+    All,
+    Partial,
+}
+
+/// The names among the gateways' addresses.
+fn names(facts: &[GatewayFacts]) -> BTreeSet<HostPort> {
+    let hosts = facts.iter().flat_map(|gateway| &gateway.cluster_addrs);
+    hosts.filter(|host| host.socket_addr().is_none()).cloned().collect()
+}
+
+impl GatewayAddressCache {
+    /// Forgets what other names resolved to than those in `facts`; whether there are any in it.
+    fn retain_current(&mut self, facts: &[GatewayFacts]) -> bool {
+        let names = names(facts);
+        self.by_host.retain(|host, _| names.contains(host));
+        !names.is_empty()
+    }
+
+    /// Resolves the names in `facts`; one that cannot be resolved keeps what it had.
+    async fn refresh(&mut self, facts: &[GatewayFacts]) -> ResolveOutcome {
+        let mut resolving = JoinSet::new();
+        for host in names(facts) {
+            resolving.spawn(async move {
+                let outcome = tokio::time::timeout(RESOLVE_TIMEOUT, resolve(&host)).await;
+                let outcome = outcome.unwrap_or_else(|_| {
+                    Err(std::io::Error::other(format!("cannot resolve {host} within {RESOLVE_TIMEOUT:?}")))
+                });
+                (host, outcome)
+            });
+        }
+        let mut all = true;
+        while let Some(ended) = resolving.join_next().await {
+            let Ok((host, outcome)) = ended else { continue };
+            all &= self.record(host, outcome);
+        }
+        if all { ResolveOutcome::All } else { ResolveOutcome::Partial }
+    }
+
+    /// Takes the outcome of a resolution; whether it was one.
+    fn record(&mut self, host: HostPort, outcome: std::io::Result<Vec<SocketAddr>>) -> bool {
+        match outcome {
+            Ok(mut addrs) if !addrs.is_empty() => {
+                // resolvers rotate their answers, which is no change
+                addrs.sort_unstable();
+                addrs.dedup();
+                self.by_host.insert(host, addrs);
+                true
+            }
+            Ok(_) => false,
+            Err(error) => {
+                let kept = self.by_host.contains_key(&host);
+                tracing::warn!(target: LOG_TARGET, %error, kept, "a gateway's name cannot be resolved, trying again");
+                false
+            }
+        }
+    }
+
+    /// Where each gateway is reached, as far as it is known, best first: an address of each of its hosts before the second of any, for few are
+    /// used. An address that answers by `statuses` stays, unless it is another gateway's by now.
+    fn targets(&self, facts: &[GatewayFacts], statuses: &[GatewayPathStatus]) -> Vec<OverlayGateway> {
+        let addrs = |gateway: &GatewayFacts| {
+            let by_host = |host: &HostPort| {
+                let known = self.by_host.get(host).into_iter().flatten().copied();
+                host.socket_addr().into_iter().chain(known).enumerate().collect::<Vec<_>>()
+            };
+            let mut known: Vec<(usize, SocketAddr)> =
+                gateway.cluster_addrs.iter().flat_map(by_host).collect();
+            known.sort_by_key(|(position, _)| *position);
+            let mut addrs: Vec<SocketAddr> = Vec::new();
+            for (_, addr) in known {
+                if !addrs.contains(&addr) {
+                    addrs.push(addr);
+                }
+            }
+            OverlayGateway { node: gateway.node, addrs }
+        };
+        let mut targets: Vec<OverlayGateway> = facts.iter().map(addrs).collect();
+        for status in statuses.iter().filter(|status| status.alive) {
+            let listed = targets.iter().any(|target| target.addrs.contains(&status.addr));
+            if let Some(target) = targets.iter_mut().find(|target| target.node == status.node && !listed) {
+                target.addrs.insert(target.addrs.len().min(MAX_ADDRESSES - 1), status.addr);
+            }
+        }
+        targets.retain(|target| !target.addrs.is_empty());
+        targets
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use causeway_model::{GatewayRole, Locality, NodeId};
+
+    fn gateway(node: u64, addrs: &[&str]) -> GatewayFacts {
+        GatewayFacts {
+            node: NodeId(node),
+            role: GatewayRole::Gateway,
+            locality: Locality { region: "r".to_owned(), zone: "z".to_owned() },
+            cluster_addrs: addrs.iter().map(|addr| addr.parse().unwrap()).collect(),
+            link_addrs: Vec::new(),
+        }
+    }
+
+    fn addrs(addrs: &[&str]) -> Vec<SocketAddr> {
+        addrs.iter().map(|addr| addr.parse().unwrap()).collect()
+    }
+
+    fn answers(node: u64, addr: &str, alive: bool) -> GatewayPathStatus {
+        GatewayPathStatus {
+            node: NodeId(node),
+            addr: addr.parse().unwrap(),
+            alive,
+            generation: 0,
+            cookie: [0; 16],
+            srtt: None,
+            loss: 0.0,
+            last_answer: None,
+        }
+    }
+
+    #[test]
+    fn addresses_need_no_resolver() {
+        let mut cache = GatewayAddressCache::default();
+        let facts = [gateway(1, &["10.0.0.1:7443", "10.0.0.2:7443", "10.0.0.1:7443"])];
+        let target = OverlayGateway { node: NodeId(1), addrs: addrs(&["10.0.0.1:7443", "10.0.0.2:7443"]) };
+        assert_eq!(cache.targets(&facts, &[]), [target]);
+        assert!(!cache.retain_current(&facts));
+    }
+
+    #[test]
+    fn a_name_that_resolves_no_more_keeps_its_addresses() {
+        let mut cache = GatewayAddressCache::default();
+        let (host, facts) = ("gw.example.org:7443", [gateway(1, &["gw.example.org:7443"])]);
+        assert!(cache.targets(&facts, &[]).is_empty(), "nothing is known yet");
+        assert!(cache.record(host.parse().unwrap(), Ok(addrs(&["10.0.0.2:7443", "10.0.0.1:7443"]))));
+        let known = cache.targets(&facts, &[]);
+        assert_eq!(known[0].addrs, addrs(&["10.0.0.1:7443", "10.0.0.2:7443"]));
+        assert!(!cache.record(host.parse().unwrap(), Err(std::io::Error::other("no resolver"))));
+        assert!(!cache.record(host.parse().unwrap(), Ok(Vec::new())));
+        assert_eq!(cache.targets(&facts, &[]), known);
+        assert!(cache.record(host.parse().unwrap(), Ok(addrs(&["10.0.0.1:7443", "10.0.0.2:7443"]))));
+        assert_eq!(cache.targets(&facts, &[]), known, "another order is no change");
+        assert!(cache.retain_current(&facts) && !cache.by_host.is_empty());
+        assert!(!cache.retain_current(&[]) && cache.by_host.is_empty());
+    }
+
+    #[test]
+    fn an_address_that_answers_stays_until_it_is_another_gateways() {
+        let cache = GatewayAddressCache::default();
+        let statuses = [
+            answers(1, "10.0.0.1:7443", true),
+            answers(1, "10.0.0.9:7443", false),
+            answers(2, "10.0.0.2:7443", true),
+            answers(3, "10.0.0.3:7443", true),
+        ];
+        let facts = [gateway(1, &["10.0.0.5:7443"]), gateway(2, &[]), gateway(4, &["10.0.0.3:7443"])];
+        let targets = cache.targets(&facts, &statuses);
+        let found: Vec<_> = targets.into_iter().map(|target| (target.node.0, target.addrs)).collect();
+        let one = addrs(&["10.0.0.5:7443", "10.0.0.1:7443"]);
+        assert_eq!(found, [(1, one), (2, addrs(&["10.0.0.2:7443"])), (4, addrs(&["10.0.0.3:7443"]))]);
+    }
+
+    #[test]
+    fn the_addresses_of_one_name_crowd_out_neither_another_host_nor_what_answers() {
+        let mut cache = GatewayAddressCache::default();
+        let many = addrs(&["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1", "10.0.0.4:1", "10.0.0.5:1"]);
+        assert!(cache.record("gw.example.org:1".parse().unwrap(), Ok(many)));
+        let facts = [gateway(1, &["gw.example.org:1", "10.0.0.9:1"])];
+        let targets = cache.targets(&facts, &[answers(1, "10.0.0.8:1", true)]);
+        let used = &targets[0].addrs[..MAX_ADDRESSES];
+        assert_eq!(used, addrs(&["10.0.0.1:1", "10.0.0.9:1", "10.0.0.2:1", "10.0.0.8:1"]));
+    }
+}

@@ -1,0 +1,129 @@
+//! When the names of gateways are resolved anew. Pure.
+//!
+//! Ten thousand sidecars may see a gateway fall silent at one moment: while another one answers, which tells them where it comes back,
+//! they ask ever more rarely.
+
+use super::ResolveOutcome;
+use causeway_model::NodeId;
+use causeway_transport::GatewayPathStatus;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+/// How often while all gateways answer.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+/// How soon after a gateway fell silent; each time takes twice as long as the one before.
+const INITIAL_INTERVAL: Duration = Duration::from_millis(500);
+/// How often at least while no gateway answers.
+const ISOLATED_INTERVAL: Duration = Duration::from_secs(1);
+/// When a name that could not be resolved is tried again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Which gateways answer.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct GatewayLiveness {
+    responsive: BTreeSet<NodeId>,
+    unresponsive: BTreeSet<NodeId>,
+}
+
+impl GatewayLiveness {
+    pub(super) fn from_statuses(statuses: &[GatewayPathStatus]) -> Self {
+        let responsive: BTreeSet<NodeId> =
+            statuses.iter().filter(|status| status.alive).map(|status| status.node).collect();
+        let unresponsive =
+            statuses.iter().map(|status| status.node).filter(|node| !responsive.contains(node));
+        Self { unresponsive: unresponsive.collect(), responsive }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ResolveSchedule {
+    last_resolved: Option<Instant>,
+    unresponsive: BTreeSet<NodeId>,
+    /// How often names were resolved since the last gateway fell silent.
+    rounds: u32,
+    failed: bool,
+}
+
+impl ResolveSchedule {
+    /// There are other names: they are resolved at once.
+    pub(super) fn reset(&mut self) {
+        self.last_resolved = None;
+    }
+
+    /// Whether to resolve the names now. `random`, drawn evenly from `0.0..1.0`, spreads sidecars over time.
+    pub(super) fn is_due(&mut self, now: Instant, gateways: GatewayLiveness, random: f64) -> bool {
+        if !gateways.unresponsive.is_subset(&self.unresponsive) {
+            self.rounds = 0;
+        }
+        self.unresponsive = gateways.unresponsive;
+        let Some(last_resolved) = self.last_resolved else { return true };
+        let soon = INITIAL_INTERVAL.mul_f64(0.5 + random) * (1 << self.rounds.min(8));
+        let wait = match (self.unresponsive.is_empty(), gateways.responsive.is_empty()) {
+            (true, _) => REFRESH_INTERVAL,
+            (false, false) => soon.min(REFRESH_INTERVAL),
+            (false, true) => soon.min(ISOLATED_INTERVAL),
+        };
+        let wait = if self.failed { wait.min(RETRY_INTERVAL) } else { wait };
+        now.saturating_duration_since(last_resolved) >= wait
+    }
+
+    /// The names were resolved.
+    pub(super) fn on_resolved(&mut self, now: Instant, outcome: ResolveOutcome) {
+        self.last_resolved = Some(now);
+        self.failed = outcome == ResolveOutcome::Partial;
+        self.rounds = self.rounds.saturating_add(1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// When names are resolved from `from` to `to` seconds, in milliseconds after `from`.
+    fn times(
+        schedule: &mut ResolveSchedule,
+        start: Instant,
+        (from, to): (u64, u64),
+        gateways: (&[u64], &[u64]),
+    ) -> Vec<u64> {
+        let nodes = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect();
+        let gateways = GatewayLiveness { responsive: nodes(gateways.0), unresponsive: nodes(gateways.1) };
+        let looks = (from * 1000..to * 1000).step_by(250);
+        let due = |at: &u64| {
+            let now = start + Duration::from_millis(*at);
+            let due = schedule.is_due(now, gateways.clone(), 0.5);
+            if due {
+                schedule.on_resolved(now, ResolveOutcome::All);
+            }
+            due
+        };
+        looks.filter(due).map(|at| at - from * 1000).collect()
+    }
+
+    #[test]
+    fn names_are_resolved_soon_after_a_gateway_fell_silent_and_ever_more_rarely() {
+        let (mut schedule, start) = (ResolveSchedule::default(), Instant::now());
+        assert_eq!(times(&mut schedule, start, (0, 60), (&[1, 2], &[])), [0, 30_000]);
+        let one = times(&mut schedule, start, (60, 100), (&[1], &[2]));
+        assert_eq!(one, [0, 1_000, 3_000, 7_000, 15_000, 31_000]);
+        let all = times(&mut schedule, start, (100, 104), (&[], &[1, 2]));
+        assert_eq!(all, [0, 1_000, 2_000, 3_000]);
+        assert_eq!(times(&mut schedule, start, (104, 140), (&[1, 2], &[])), [29_000]);
+    }
+
+    #[test]
+    fn a_name_without_an_address_is_tried_again() {
+        let (mut schedule, start) = (ResolveSchedule::default(), Instant::now());
+        let all = || GatewayLiveness { responsive: [NodeId(1)].into(), unresponsive: BTreeSet::new() };
+        assert!(schedule.is_due(start, all(), 0.0));
+        schedule.on_resolved(start, ResolveOutcome::Partial);
+        assert!(
+            !schedule.is_due(start + RETRY_INTERVAL / 2, all(), 0.0)
+                && schedule.is_due(start + RETRY_INTERVAL, all(), 0.0)
+        );
+        schedule.on_resolved(start + RETRY_INTERVAL, ResolveOutcome::All);
+        assert!(!schedule.is_due(start + 3 * RETRY_INTERVAL, all(), 0.0));
+        schedule.reset();
+        assert!(schedule.is_due(start + 3 * RETRY_INTERVAL, all(), 0.0));
+    }
+}

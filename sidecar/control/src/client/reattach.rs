@@ -1,0 +1,284 @@
+//! Attaches again when every gateway has been lost for a while.
+//!
+//! A sidecar that was cut off for long may hold keys that the cluster has dropped; its probes are then not answered, and no
+//! control connection over the overlay can come about. A plain connection with its SVID can, and brings the keys in use.
+//!
+//! Here a sidecar joins anew, too, when its SVID was revoked and it has a credential.
+
+use super::shared_state::{ClientState, ControlStatus};
+use super::svid_status::RevokedSvid;
+use crate::bootstrap::{AttemptError, Enroller};
+use crate::error::BootstrapError;
+use causeway_identity::KeyPair;
+use causeway_runtime::Backoff;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+const LOG_TARGET: &str = "causeway_client::control::reattach";
+
+/// How long a sidecar is alone at least before it tries, and at most: a gateway that only restarts is back by then, over the overlay. One
+/// that came in the place of those that were lost is found by trying alone: nobody has told of it. Sidecars that were alone at one
+/// instant do not come at one instant.
+const INITIAL_DELAY: (Duration, Duration) = (Duration::from_millis(1500), Duration::from_secs(3));
+/// The shortest wait between two tries, and the longest, of which a random part is waited. A try that nobody answers takes 4 s.
+const ATTACH_BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(4));
+
+/// How long after it joined anew a sidecar does not do so again: whoever revokes it twice means it.
+const REJOIN_COOLDOWN: Duration = Duration::from_secs(3600);
+/// How often it tries to join anew where no gateway can be reached.
+const MAX_REJOIN_ATTEMPTS: u32 = 20;
+/// The shortest and the longest wait between these tries.
+const REJOIN_BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(15));
+
+/// Watches over being alone, and over being revoked, until `token` is cancelled.
+///
+/// # Errors
+/// [`BootstrapError::Revoked`] if the SVID was revoked and there is no credential that brings
+/// another.
+pub(super) async fn run(
+    shared: Arc<ClientState>,
+    mut enroller: Enroller,
+    token: CancellationToken,
+) -> Result<(), BootstrapError> {
+    let mut timer = ReattachTimer::new(shared.status.subscribe());
+    let mut revocation = shared.svid_status.revocation();
+    let mut rejoined = None;
+    loop {
+        let cause = tokio::select! {
+            () = token.cancelled() => return Ok(()),
+            cause = wait_for_revocation(&shared, &mut revocation) => Some(cause),
+            () = timer.wait(rand::random) => None,
+        };
+        let work = async {
+            match cause {
+                Some(cause) => rejoin(&shared, &mut enroller, &mut rejoined, cause).await,
+                None => {
+                    attach(&shared, &mut enroller).await;
+                    Ok(())
+                }
+            }
+        };
+        tokio::select! {
+            () = token.cancelled() => return Ok(()),
+            done = work => done?,
+        }
+        enroller.close();
+    }
+}
+
+/// Waits until the SVID in use is revoked; why.
+async fn wait_for_revocation(
+    shared: &ClientState,
+    revocation: &mut watch::Receiver<Option<RevokedSvid>>,
+) -> String {
+    loop {
+        let found = revocation.borrow_and_update().clone();
+        match found {
+            Some(found) if found.key == *shared.svid.current().key_hash() => return found.cause,
+            // the picture has the sender, so this cannot fail
+            _ => drop(revocation.changed().await),
+        }
+    }
+}
+
+/// Joins anew with the credential after the SVID was revoked.
+async fn rejoin(
+    shared: &ClientState,
+    enroller: &mut Enroller,
+    rejoined: &mut Option<Instant>,
+    cause: String,
+) -> Result<(), BootstrapError> {
+    let end = |why: &str| BootstrapError::Revoked { cause: format!("{cause}{why}") };
+    if !enroller.has_credential() {
+        return Err(end(""));
+    }
+    if rejoined.is_some_and(|at| at.elapsed() < REJOIN_COOLDOWN) {
+        return Err(end(", again after it had joined anew"));
+    }
+    tracing::warn!(target: LOG_TARGET, cause, "this workload's SVID was revoked, joining again");
+    enroller.rejoin_with_key(
+        shared.state_dir.as_ref().map_or_else(|| Ok(KeyPair::generate()?), |dir| dir.join_key())?,
+    );
+    let gateways = shared.gateways.borrow().clone();
+    enroller.set_hosts(&gateways);
+    let mut backoff = Backoff::new(REJOIN_BACKOFF.0, REJOIN_BACKOFF.1);
+    let mut last = String::new();
+    for _ in 0..MAX_REJOIN_ATTEMPTS {
+        match enroller.join_if_needed().await {
+            Ok(member) => {
+                shared.on_rejoined(member.is_some_and(|member| member.trusted_before));
+                shared.save_identity(shared.svid.current()).await;
+                shared.state_dir.iter().for_each(|dir| dir.remove_join_key());
+                *rejoined = Some(Instant::now());
+                tracing::info!(target: LOG_TARGET, id = %shared.svid.current().id(), "joined again after the SVID was revoked");
+                return Ok(());
+            }
+            Err(AttemptError::Fatal(error)) => {
+                return Err(end(&format!(", and joining again did not help: {error}")));
+            }
+            Err(AttemptError::Retry(cause)) => last = cause,
+        }
+        tokio::time::sleep(backoff.next_delay(rand::random())).await;
+    }
+    Err(end(&format!(", and no gateway could be joined anew: {last}")))
+}
+
+/// When it is time for a try.
+struct ReattachTimer {
+    status: watch::Receiver<ControlStatus>,
+    /// How long to wait between tries.
+    backoff: Backoff,
+    /// It has been tried since the sidecar is alone.
+    tried: bool,
+}
+
+impl ReattachTimer {
+    fn new(status: watch::Receiver<ControlStatus>) -> Self {
+        Self { status, backoff: Backoff::new(ATTACH_BACKOFF.0, ATTACH_BACKOFF.1), tried: false }
+    }
+
+    /// Ends when the sidecar has been alone for a while, and again later if it still is. `random` draws evenly from `0.0..1.0`.
+    async fn wait(&mut self, random: impl Fn() -> f64) {
+        let first = INITIAL_DELAY.0 + (INITIAL_DELAY.1 - INITIAL_DELAY.0).mul_f64(random());
+        let backoff = if self.tried { self.backoff.next_delay(random()) } else { Duration::ZERO };
+        let again = tokio::time::Instant::now() + backoff;
+        loop {
+            let isolated_since = self.status.borrow_and_update().isolated_since;
+            if isolated_since.is_none() {
+                self.tried = false;
+                self.backoff.reset();
+            }
+            let tried = self.tried;
+            let due = async {
+                match isolated_since {
+                    Some(_) if tried => tokio::time::sleep_until(again).await,
+                    Some(since) => tokio::time::sleep_until((since + first).into()).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                // the picture has the sender, so this cannot fail
+                _ = self.status.changed() => {}
+                () = due => break,
+            }
+        }
+        self.tried = true;
+    }
+}
+
+async fn attach(shared: &ClientState, enroller: &mut Enroller) {
+    let gateways = shared.gateways.borrow().clone();
+    enroller.set_hosts(&gateways);
+    let (began, svid) = (Instant::now(), shared.svid.current());
+    match try_attach(shared, enroller).await {
+        Ok(()) => {
+            tracing::info!(target: LOG_TARGET, took = ?began.elapsed(), "attached again after every gateway was lost")
+        }
+        Err(AttemptError::Retry(cause)) => {
+            tracing::warn!(target: LOG_TARGET, cause, "no gateway can be reached")
+        }
+        Err(AttemptError::Fatal(BootstrapError::Revoked { cause })) => shared.on_svid_revoked(&svid, cause),
+        Err(AttemptError::Fatal(error)) => {
+            tracing::error!(target: LOG_TARGET, %error, reason = error.reason(), "the cluster does not take this sidecar back");
+        }
+    }
+}
+
+async fn try_attach(shared: &ClientState, enroller: &mut Enroller) -> Result<(), AttemptError> {
+    if let Some(member) = enroller.join_if_needed().await? {
+        shared.on_rejoined(member.trusted_before);
+        shared.save_identity(shared.svid.current()).await;
+    }
+    let (_, attached) = enroller.attach(Some(shared.workload)).await?;
+    if attached.workload != shared.workload {
+        // connections that live carry the old id, which cannot be changed under them
+        return Err(AttemptError::Retry(format!(
+            "the gateway gave this sidecar a new instance id, {}, in place of {}; restart it if this does not end",
+            attached.workload, shared.workload
+        )));
+    }
+    shared.update_keys(attached.cid_keys, attached.probe_key);
+    shared.update_gateways(attached.gateways);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::{Instant as Virtual, timeout};
+
+    const SLACK: Duration = Duration::from_millis(50);
+    const LONG: Duration = Duration::from_secs(60);
+
+    /// The time of the test's clock, which stands still while the test works.
+    fn now() -> Instant {
+        Virtual::now().into_std()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sidecar_that_is_alone_for_long_attaches_again_until_it_is_not() {
+        let state = watch::Sender::new(ControlStatus::default());
+        let mut timer = ReattachTimer::new(state.subscribe());
+        let set = |alone: bool| {
+            state.send_modify(|state| state.isolated_since = alone.then(now));
+        };
+        let latest = || 0.999_999;
+        assert!(timeout(LONG, timer.wait(latest)).await.is_err(), "it was never alone");
+        // a gateway that only restarts is back in time
+        set(true);
+        assert!(timeout(INITIAL_DELAY.0 - SLACK, timer.wait(|| 0.0)).await.is_err());
+        set(false);
+        assert!(timeout(LONG, timer.wait(latest)).await.is_err());
+
+        set(true);
+        let alone = Virtual::now();
+        timer.wait(latest).await;
+        assert!(
+            alone.elapsed() >= INITIAL_DELAY.1 - SLACK && alone.elapsed() <= INITIAL_DELAY.1 + SLACK,
+            "{:?}",
+            alone.elapsed()
+        );
+        for ceiling in [500, 1000, 2000, 4000, 4000] {
+            let tried = Virtual::now();
+            timer.wait(latest).await;
+            let (between, ceiling) = (tried.elapsed(), Duration::from_millis(ceiling));
+            assert!(between >= ceiling - SLACK && between <= ceiling + SLACK, "{between:?}");
+        }
+        set(false);
+        assert!(timeout(LONG, timer.wait(latest)).await.is_err(), "it is not alone any more");
+        set(true);
+        let alone = Virtual::now();
+        timer.wait(|| 0.0).await;
+        assert!(alone.elapsed() <= INITIAL_DELAY.0 + SLACK, "it begins anew");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn ten_thousand_sidecars_do_not_come_at_one_instant() {
+        let (mut tries, began) = (std::collections::BTreeMap::<u128, u32>::new(), Virtual::now());
+        let state =
+            watch::Sender::new(ControlStatus { isolated_since: Some(now()), ..ControlStatus::default() });
+        let mut sidecars = tokio::task::JoinSet::new();
+        for _ in 0..10_000 {
+            let mut timer = ReattachTimer::new(state.subscribe());
+            sidecars.spawn(async move {
+                let mut at = Vec::new();
+                for _ in 0..5 {
+                    timer.wait(rand::random).await;
+                    at.push(began.elapsed());
+                    // nobody answers
+                    tokio::time::sleep(Duration::from_secs(4)).await;
+                }
+                at
+            });
+        }
+        while let Some(at) = sidecars.join_next().await {
+            for at in at.unwrap() {
+                *tries.entry(at.as_millis() / 100).or_default() += 1;
+            }
+        }
+        let most = tries.values().max().unwrap();
+        assert!(*most < 1_500, "{most} of 10,000 come in a tenth of a second: {tries:?}");
+    }
+}

@@ -1,0 +1,137 @@
+//! What this workload serves, as it is told to gateways. Pure.
+
+use causeway_model::{Health, ServiceName};
+use causeway_wire::control::{ReportHealth, ServedService};
+
+/// What a workload serves now.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct LocalRegistration {
+    services: Vec<ServedService>,
+    draining: bool,
+}
+
+/// How a gateway is brought up to date.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum RegistrationUpdate {
+    /// It is already.
+    Unchanged,
+    /// By the health of some services.
+    Health(Vec<ReportHealth>),
+    /// By a registration.
+    Register,
+}
+
+impl LocalRegistration {
+    pub(super) fn new(services: Vec<ServedService>) -> Self {
+        Self { services, draining: false }
+    }
+
+    /// The services with the health that gateways are told.
+    pub(super) fn services(&self) -> Vec<ServedService> {
+        let effective = |served: &ServedService| match self.draining {
+            true => ServedService { health: Health::Draining, ..served.clone() },
+            false => served.clone(),
+        };
+        self.services.iter().map(effective).collect()
+    }
+
+    /// Serves these services and no others; whether that changed anything.
+    pub(super) fn serve(&mut self, services: Vec<ServedService>) -> bool {
+        let changed = self.services != services;
+        self.services = services;
+        changed
+    }
+
+    /// Sets the health of a service; whether that changed anything.
+    pub(super) fn set_health(&mut self, service: &ServiceName, health: Health) -> bool {
+        let served = self.services.iter_mut().find(|served| served.name == *service);
+        served.is_some_and(|served| std::mem::replace(&mut served.health, health) != health)
+    }
+
+    /// Drains every service; whether that changed anything.
+    pub(super) fn drain(&mut self) -> bool {
+        !std::mem::replace(&mut self.draining, true)
+    }
+
+    /// What a gateway that was told `before` has to be told.
+    pub(super) fn diff(&self, before: &Self) -> RegistrationUpdate {
+        let same =
+            |(now, then): (&ServedService, &ServedService)| now.name == then.name && now.ports == then.ports;
+        let served = (&self.services, &before.services);
+        if self.draining != before.draining
+            || served.0.len() != served.1.len()
+            || !served.0.iter().zip(served.1).all(same)
+        {
+            return RegistrationUpdate::Register;
+        }
+        let (now, then) = (self.services(), before.services());
+        let changed = now.into_iter().zip(then).filter(|(now, then)| now.health != then.health);
+        let reports: Vec<ReportHealth> =
+            changed.map(|(now, _)| ReportHealth { service: now.name, health: now.health }).collect();
+        if reports.is_empty() { RegistrationUpdate::Unchanged } else { RegistrationUpdate::Health(reports) }
+    }
+}
+
+/// Why a gateway does not let this workload serve what it is to serve.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the gateway refused to register this workload ({reason}): {message}")]
+pub struct RegistrationError {
+    /// The gateway's stable word.
+    pub reason: String,
+    /// What it said to the operator.
+    pub message: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use causeway_model::PortSet;
+
+    fn registration() -> LocalRegistration {
+        let served = |name: &str| ServedService {
+            name: name.parse().unwrap(),
+            ports: PortSet::default(),
+            health: Health::Healthy,
+        };
+        LocalRegistration::new(vec![served("web.shop"), served("pay.shop")])
+    }
+
+    #[test]
+    fn a_change_of_health_is_reported_alone() {
+        let before = registration();
+        let mut now = before.clone();
+        assert_eq!(now.diff(&before), RegistrationUpdate::Unchanged);
+        let pay = "pay.shop".parse().unwrap();
+        assert!(now.set_health(&pay, Health::Unhealthy));
+        assert!(!now.set_health(&pay, Health::Unhealthy));
+        assert!(!now.set_health(&"other.shop".parse().unwrap(), Health::Unhealthy));
+        let report = ReportHealth { service: pay, health: Health::Unhealthy };
+        assert_eq!(now.diff(&before), RegistrationUpdate::Health(vec![report]));
+    }
+
+    #[test]
+    fn other_services_or_ports_are_registered() {
+        let before = registration();
+        let mut now = before.clone();
+        let mut services = now.services();
+        assert!(!now.serve(services.clone()));
+        services[1].ports = vec!["80/http".parse().unwrap()].try_into().unwrap();
+        assert!(now.serve(services.clone()));
+        assert_eq!(now.diff(&before), RegistrationUpdate::Register);
+        services.truncate(1);
+        now.serve(services);
+        assert_eq!(now.diff(&before), RegistrationUpdate::Register);
+    }
+
+    #[test]
+    fn draining_registers_anew_and_hides_later_changes_of_health() {
+        let before = registration();
+        let mut now = before.clone();
+        assert!(now.drain() && !now.drain());
+        assert_eq!(now.diff(&before), RegistrationUpdate::Register);
+        assert!(now.services().iter().all(|served| served.health == Health::Draining));
+        let drained = now.clone();
+        now.set_health(&"pay.shop".parse().unwrap(), Health::Unhealthy);
+        assert_eq!(now.diff(&drained), RegistrationUpdate::Unchanged);
+    }
+}

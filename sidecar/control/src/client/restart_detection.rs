@@ -1,0 +1,78 @@
+//! Whether a gateway was started again under a session. Pure.
+
+use causeway_model::NodeId;
+use causeway_transport::GatewayPathStatus;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+/// The processes that a session has gone by, by address.
+#[derive(Debug, Default)]
+pub(super) struct RestartDetector {
+    seen: BTreeMap<SocketAddr, ProcessMarker>,
+}
+
+/// What tells one process of a gateway from another at the same address, and at different ones.
+#[derive(Clone, Copy, Debug)]
+struct ProcessMarker {
+    generation: u64,
+    cookie: [u8; 16],
+}
+
+impl RestartDetector {
+    /// Takes how the gateways are now; whether `node` was started again since the last call. Only the address in use counts, the
+    /// first that answers: the others, which are probed less often, show the same restart later.
+    pub(super) fn detect_restart(&mut self, node: NodeId, statuses: &[GatewayPathStatus]) -> bool {
+        let in_use = statuses.iter().find(|status| status.node == node && status.alive);
+        let Some(&GatewayPathStatus { addr, generation, cookie, .. }) = in_use else { return false };
+        // one process gives a socket the same cookie at each of its addresses
+        let elsewhere = !self.seen.is_empty() && self.seen.values().all(|known| known.cookie != cookie);
+        match self.seen.insert(addr, ProcessMarker { generation, cookie }) {
+            Some(before) => generation > before.generation,
+            None => elsewhere,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(port: u16, alive: bool, generation: u64, cookie: u8) -> GatewayPathStatus {
+        GatewayPathStatus {
+            node: NodeId(1),
+            addr: SocketAddr::from(([127, 0, 0, 1], port)),
+            alive,
+            generation,
+            cookie: [cookie; 16],
+            srtt: None,
+            loss: 0.0,
+            last_answer: None,
+        }
+    }
+
+    #[test]
+    fn a_restart_is_seen_once_by_the_address_in_use() {
+        let mut session = RestartDetector::default();
+        let mut grown = |statuses: &[GatewayPathStatus]| session.detect_restart(NodeId(1), statuses);
+        assert!(!grown(&[status(1, true, 4, 1), status(2, true, 2, 1)]));
+        assert!(!grown(&[status(1, false, 5, 2), status(2, true, 2, 1)]), "not admitted yet");
+        assert!(grown(&[status(1, true, 5, 2), status(2, true, 2, 1)]));
+        assert!(!grown(&[status(1, true, 5, 2), status(2, true, 3, 2)]), "the same restart");
+        assert!(!grown(&[status(1, true, 0, 2), status(2, true, 3, 2)]), "the address is a new one");
+        assert!(grown(&[status(1, true, 1, 3)]));
+        assert!(!grown(&[]));
+    }
+
+    #[test]
+    fn a_restart_at_another_address_is_one() {
+        let mut session = RestartDetector::default();
+        let mut grown = |statuses: &[GatewayPathStatus]| session.detect_restart(NodeId(1), statuses);
+        assert!(!grown(&[status(1, true, 0, 1)]));
+        assert!(
+            !grown(&[status(1, false, 0, 1), status(2, true, 0, 1)]),
+            "another address of the same process"
+        );
+        assert!(grown(&[status(1, false, 0, 1), status(3, true, 0, 2)]));
+        assert!(!grown(&[status(3, true, 0, 2)]));
+    }
+}

@@ -1,0 +1,253 @@
+//! One control connection: from the handshake to its end.
+//!
+//! What the gateway says is taken by [`SessionReader`], what it has to be told is said by
+//! [`SessionWriter`]; both run at once, so that neither side of the connection can wait for the
+//! other for ever.
+
+mod inbound;
+mod outbound;
+
+use super::endpoint_lookup::{self, EndpointQuery};
+use super::shared_state::ClientState;
+use super::vips::{VipQuery, VipQueryReply};
+use crate::bootstrap::clocks_agree;
+use crate::control_stream::{ControlStream, ControlStreamError};
+use crate::timestamp::{format_timestamp, unix_secs};
+use causeway_identity::{ServerRule, Svid, client_config};
+use causeway_model::{NodeId, SpiffeId};
+use causeway_transport::{
+    Connection, ConnectionError, ConnectionKind, FrameError, OverlayDestination, OverlayEndpoint,
+    close_reason, close_reason_text,
+};
+use causeway_wire::control::{ACCESS_POLICIES, Issued, Welcome};
+use causeway_wire::view::Refusal;
+use causeway_wire::{CloseCode, alpn};
+use inbound::SessionReader;
+use outbound::SessionWriter;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+
+const LOG_TARGET: &str = "causeway_client::control::session";
+
+/// How long a handshake may take.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// What a session is asked to ask.
+pub(super) enum SessionRequest {
+    /// A new SVID.
+    Renew { csr: Vec<u8>, reply: oneshot::Sender<Result<Issued, String>> },
+    /// A virtual address, or the name of one.
+    Vip { query: VipQuery, reply: oneshot::Sender<VipQueryReply> },
+    /// An endpoint.
+    Endpoint { query: EndpointQuery, reply: oneshot::Sender<endpoint_lookup::EndpointReply> },
+    /// To say goodbye; answered when the gateway has it.
+    Deregister(oneshot::Sender<()>),
+}
+
+/// What happened to a session.
+#[derive(Debug)]
+pub(super) enum SessionEvent {
+    /// The gateway welcomed it.
+    Connected,
+    /// The registration stands.
+    Registered,
+    /// The registration was refused; whether that is for good.
+    Refused { refusal: Refusal, fatal: bool },
+    /// The gateway is about to stop.
+    Draining,
+    /// It ended; `None` when this side ended it.
+    Ended { lost: Option<SessionLoss>, duration: Duration },
+}
+
+/// How a session was lost.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct SessionLoss {
+    /// Why, for operators.
+    pub(super) cause: String,
+    /// The gateway has more to do than it can: to ask again soon makes it worse.
+    pub(super) overloaded: bool,
+}
+
+impl SessionLoss {
+    fn new(cause: impl Into<String>) -> Self {
+        Self { cause: cause.into(), overloaded: false }
+    }
+}
+
+impl From<&ConnectionError> for SessionLoss {
+    fn from(error: &ConnectionError) -> Self {
+        Self { cause: close_reason_text(error), overloaded: is_overloaded(close_reason(error)) }
+    }
+}
+
+impl From<&ControlStreamError> for SessionLoss {
+    fn from(fault: &ControlStreamError) -> Self {
+        let overloaded = match fault {
+            ControlStreamError::Stream(FrameError::Connection(error)) => is_overloaded(close_reason(error)),
+            ControlStreamError::Refused(refusal) => is_overloaded(&refusal.reason),
+            _ => false,
+        };
+        Self { cause: fault.to_string(), overloaded }
+    }
+}
+
+fn is_overloaded(reason: &str) -> bool {
+    reason == CloseCode::Overloaded.reason()
+}
+
+/// A session to run.
+pub(super) struct GatewaySession {
+    pub(super) shared: Arc<ClientState>,
+    pub(super) endpoint: OverlayEndpoint,
+    pub(super) node: NodeId,
+    pub(super) requests: mpsc::Receiver<SessionRequest>,
+    pub(super) events: mpsc::Sender<(NodeId, SessionEvent)>,
+    pub(super) stop: CancellationToken,
+}
+
+/// What both directions of a session know.
+struct SessionContext {
+    node: NodeId,
+    events: mpsc::Sender<(NodeId, SessionEvent)>,
+    pending: Mutex<PendingRequests>,
+    /// The answer to the last registration.
+    registered: watch::Sender<Option<Result<(), Refusal>>>,
+    /// The SVID that the connection was made with.
+    svid: Arc<Svid>,
+}
+
+/// The requests that wait for an answer.
+#[derive(Default)]
+struct PendingRequests {
+    last_id: u32,
+    registration: Option<(u32, Instant)>,
+    renewals: BTreeMap<u32, oneshot::Sender<Result<Issued, String>>>,
+    vips: BTreeMap<u32, (VipQuery, oneshot::Sender<VipQueryReply>)>,
+    endpoints: BTreeMap<u32, oneshot::Sender<endpoint_lookup::EndpointReply>>,
+}
+
+impl PendingRequests {
+    fn next_id(&mut self) -> u32 {
+        // 0 stands for no request in particular
+        self.last_id = self.last_id.wrapping_add(1).max(1);
+        self.last_id
+    }
+}
+
+impl SessionContext {
+    fn pending(&self) -> MutexGuard<'_, PendingRequests> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn emit(&self, event: SessionEvent) {
+        // without a supervisor the process is ending
+        let _ = self.events.send((self.node, event)).await;
+    }
+}
+
+impl GatewaySession {
+    /// Runs until the connection is lost or the session is stopped, and says so.
+    pub(super) async fn run(self) {
+        let (events, node, stop, began) = (self.events.clone(), self.node, self.stop.clone(), Instant::now());
+        let lost = tokio::select! {
+            biased;
+            // dropping the connection closes it with code 0, done
+            () = stop.cancelled() => None,
+            lost = self.connect_and_serve() => Some(lost),
+        };
+        let _ = events.send((node, SessionEvent::Ended { lost, duration: began.elapsed() })).await;
+    }
+
+    /// Why it ended.
+    async fn connect_and_serve(self) -> SessionLoss {
+        let (svid, shared) = (self.shared.svid.current(), self.shared.clone());
+        let connection = match self.connect().await {
+            Ok(connection) => connection,
+            Err(lost) => return lost,
+        };
+        let fault = match ControlStream::open(&connection, Some(self.shared.workload)).await {
+            Ok(stream) => match self.check_welcome(&stream.welcome) {
+                Ok(()) => self.serve(stream, svid.clone()).await,
+                Err(cause) => return SessionLoss::new(cause),
+            },
+            Err(fault) => fault,
+        };
+        if fault.is_revoked() {
+            shared.on_svid_revoked(&svid, fault.to_string());
+        }
+        SessionLoss::from(&fault)
+    }
+
+    async fn connect(&self) -> Result<Connection, SessionLoss> {
+        let (cluster, node) = (&self.shared.cluster, self.node);
+        let rule = ServerRule::GatewayNode(SpiffeId::gateway(&cluster.trust_domain, node));
+        let tls = client_config(rule, &self.shared.bundles, Some(&self.shared.svid), alpn::CTL)
+            .map_err(|error| SessionLoss::new(error.to_string()))?;
+        let destination = OverlayDestination::Gateway { cluster: cluster.id, node };
+        let connecting = self
+            .endpoint
+            .connect(destination, tls, "gateway", ConnectionKind::Control)
+            .map_err(|error| SessionLoss::new(error.to_string()))?;
+        match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
+            Ok(connected) => connected.map_err(|error| SessionLoss::from(&error)),
+            Err(_) => Err(SessionLoss::new(format!("no answer within {CONNECT_TIMEOUT:?}"))),
+        }
+    }
+
+    fn check_welcome(&self, welcome: &Welcome) -> Result<(), String> {
+        let cluster = &self.shared.cluster;
+        if welcome.cluster.id != cluster.id || welcome.node != self.node {
+            return Err(format!("gateway {} of cluster {} answered", welcome.node, welcome.cluster.name));
+        }
+        let (ours, theirs) = (unix_secs(SystemTime::now()), welcome.unix_time);
+        if !clocks_agree(ours, theirs) {
+            let (gateway, ours, theirs) = (self.node, format_timestamp(ours), format_timestamp(theirs));
+            tracing::warn!(target: LOG_TARGET, %gateway, ours, theirs, "the clocks differ by more than 5 minutes: correct the wrong one");
+        }
+        Ok(())
+    }
+
+    async fn serve(self, stream: ControlStream, svid: Arc<Svid>) -> ControlStreamError {
+        let ControlStream { reader, writer, welcome, .. } = stream;
+        let protocol = welcome.version.protocol;
+        let supports_policies = protocol >= ACCESS_POLICIES;
+        let context = Arc::new(SessionContext {
+            node: self.node,
+            events: self.events,
+            pending: Mutex::default(),
+            registered: watch::Sender::new(None),
+            svid,
+        });
+        context.emit(SessionEvent::Connected).await;
+        let inbound = SessionReader::new(reader, self.shared.clone(), context.clone(), supports_policies);
+        let outbound = SessionWriter::new(writer, self.shared, context, (self.requests, protocol));
+        tokio::select! {
+            ended = inbound.run() => ended,
+            ended = outbound.run() => ended,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gateway_that_is_overloaded_is_told_from_one_that_is_gone() {
+        let refusal = |reason: &str| {
+            ControlStreamError::Refused(Refusal {
+                request: 0,
+                reason: reason.into(),
+                message: "too many sessions".into(),
+            })
+        };
+        let full = SessionLoss::from(&refusal("overloaded"));
+        assert!(full.overloaded && full.cause == "too many sessions (overloaded)", "{full:?}");
+        assert!(!SessionLoss::from(&refusal("not-ready")).overloaded);
+        assert!(!SessionLoss::from(&ConnectionError::TimedOut).overloaded);
+        assert!(!SessionLoss::from(&ControlStreamError::Protocol("it ended the stream")).overloaded);
+    }
+}

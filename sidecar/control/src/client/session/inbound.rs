@@ -1,0 +1,183 @@
+//! What a gateway says on a control connection.
+
+use super::super::access_policies::PendingPolicies as AccessTelling;
+use super::{ClientState, SessionContext, SessionEvent};
+use crate::control_stream::ControlStreamError;
+use crate::refusal::{RefusalTracker, registration_severity};
+use crate::trust_bundles::PendingBundles;
+use causeway_transport::FrameReader;
+use causeway_wire::CloseCode;
+use causeway_wire::control::{ExportedTo, MAX_ADVICE, ToSidecar, VipIs};
+use causeway_wire::view::Refusal;
+use std::sync::Arc;
+use std::time::Instant;
+
+const LOG_TARGET: &str = "causeway_client::control::session::inbound";
+
+pub(super) struct SessionReader {
+    reader: FrameReader,
+    shared: Arc<ClientState>,
+    context: Arc<SessionContext>,
+    refusals: RefusalTracker,
+    registered: bool,
+    /// What was said of exports before the registration stood.
+    early_exports: Option<ExportedTo>,
+    /// The trust bundles that were told and do not count yet.
+    pending_bundles: PendingBundles,
+    /// The access policies that were told.
+    pending_policies: AccessTelling,
+    /// Whether it is of a release that tells of access policies.
+    supports_policies: bool,
+}
+
+impl SessionReader {
+    pub(super) fn new(
+        reader: FrameReader,
+        shared: Arc<ClientState>,
+        context: Arc<SessionContext>,
+        supports_policies: bool,
+    ) -> Self {
+        Self {
+            reader,
+            shared,
+            context,
+            refusals: RefusalTracker::default(),
+            registered: false,
+            early_exports: None,
+            pending_bundles: PendingBundles::default(),
+            pending_policies: AccessTelling::default(),
+            supports_policies,
+        }
+    }
+
+    /// Takes messages until the stream ends, and says why it did.
+    pub(super) async fn run(mut self) -> ControlStreamError {
+        loop {
+            match self.reader.next::<ToSidecar>().await {
+                Ok(Some(message)) => self.handle_message(message).await,
+                Ok(None) => return ControlStreamError::Protocol("it ended the stream"),
+                Err(error) => return error.into(),
+            }
+        }
+    }
+
+    async fn handle_message(&mut self, message: ToSidecar) {
+        match message {
+            ToSidecar::Registered(received) => {
+                let expected = self
+                    .context
+                    .pending()
+                    .registration
+                    .is_some_and(|(request, _)| request == received.request);
+                if expected {
+                    self.refusals = RefusalTracker::default();
+                    self.context.registered.send_replace(Some(Ok(())));
+                    self.context.emit(SessionEvent::Registered).await;
+                    self.registered = true;
+                    if !self.supports_policies {
+                        self.shared.assume_no_policies();
+                    }
+                    if let Some(received) = self.early_exports.take() {
+                        self.apply_update(received.into());
+                    }
+                }
+            }
+            ToSidecar::Issued(issued) => {
+                let waiting = self.context.pending().renewals.remove(&issued.request);
+                if let Some(reply) = waiting {
+                    // whoever asked may have given up
+                    let _ = reply.send(Ok(issued));
+                }
+            }
+            ToSidecar::VipIs(received) => self.handle_vip(received),
+            ToSidecar::EndpointIs(received) => {
+                let waiting = self.context.pending().endpoints.remove(&received.request);
+                if let Some(reply) = waiting {
+                    let _ = reply.send(Ok(received.endpoint));
+                }
+            }
+            ToSidecar::Refused(refusal) => self.handle_refusal(refusal).await,
+            ToSidecar::Draining(_) => self.context.emit(SessionEvent::Draining).await,
+            ToSidecar::Bundle(received) => {
+                if !self.pending_bundles.insert(received.bundle) {
+                    self.shared.count_invalid_message();
+                }
+            }
+            ToSidecar::Bundles(received) => {
+                if !self.shared.update_bundles(&received, &mut self.pending_bundles) {
+                    tracing::debug!(target: LOG_TARGET, gateway = %self.context.node, "trust bundles that break a rule were dropped");
+                }
+            }
+            ToSidecar::ServiceAccess(received) => {
+                if !self.pending_policies.insert(received) {
+                    self.shared.count_invalid_message();
+                }
+            }
+            ToSidecar::AccessKnown(received) => {
+                self.shared.update_access(self.pending_policies.commit(&received))
+            }
+            ToSidecar::Advice(received) if received.message.len() > MAX_ADVICE => {
+                self.shared.count_invalid_message()
+            }
+            ToSidecar::Advice(received) => {
+                if self.shared.logged_advice.is_new(&received.message) {
+                    tracing::warn!(target: LOG_TARGET, gateway = %self.context.node, reason = received.reason, "{}", received.message);
+                }
+            }
+            // the gateway does not know yet what this workload serves
+            ToSidecar::ExportedTo(received) if !self.registered => self.early_exports = Some(received),
+            other => self.apply_update(other),
+        }
+    }
+
+    fn apply_update(&self, message: ToSidecar) {
+        if !self.shared.apply_update(self.context.node, message) {
+            tracing::debug!(target: LOG_TARGET, gateway = %self.context.node, "a message that breaks a rule was dropped");
+        }
+    }
+
+    fn handle_vip(&self, received: VipIs) {
+        let VipIs { request, name, vip } = received;
+        let waiting = self.context.pending().vips.remove(&request);
+        match waiting {
+            Some((query, reply)) if query.matches(&(name.clone(), vip)) => {
+                // whoever asked may have been answered by another gateway
+                let _ = reply.send(Ok((name, vip)));
+            }
+            // the one who asked hears that there is no answer
+            _ => self.shared.count_invalid_message(),
+        }
+    }
+
+    async fn handle_refusal(&mut self, refusal: Refusal) {
+        let requested = self.context.pending().vips.remove(&refusal.request);
+        if let Some((_, reply)) = requested {
+            let _ = reply.send(Err(refusal));
+            return;
+        }
+        let requested = self.context.pending().endpoints.remove(&refusal.request);
+        if let Some(reply) = requested {
+            let _ = reply.send(Err(refusal));
+            return;
+        }
+        let (registering, renewing) = {
+            let mut pending = self.context.pending();
+            let renewing = pending.renewals.remove(&refusal.request);
+            (pending.registration.filter(|(request, _)| *request == refusal.request), renewing)
+        };
+        if let Some(reply) = renewing {
+            if refusal.reason == CloseCode::Revoked.reason() {
+                self.shared.on_svid_revoked(&self.context.svid, refusal.message.clone());
+            }
+            let _ = reply.send(Err(format!("{} ({})", refusal.message, refusal.reason)));
+        } else if let Some((_, requested)) = registering {
+            let fatal =
+                self.refusals.is_fatal(registration_severity(&refusal.reason), requested, Instant::now());
+            self.context.registered.send_replace(Some(Err(refusal.clone())));
+            self.context.emit(SessionEvent::Refused { refusal, fatal }).await;
+        } else {
+            let (gateway, reason, message) = (self.context.node, refusal.reason, refusal.message);
+            tracing::warn!(target: LOG_TARGET, %gateway, reason, message, "a gateway refused a request");
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! What each gateway said of one service, and what follows from all of it. Pure.
+//!
+//! A gateway that was just started again, or has lost its links, knows less than another: that it spoke last makes it no better.
+
+use causeway_model::{ClusterId, NodeId};
+use causeway_wire::view::{Offer, ServiceView};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How long what a lost gateway said outweighs that another knows of no healthy endpoint: a gateway that was started again learns
+/// of them within seconds.
+const LOST_GATEWAY_GRACE: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug)]
+struct ServiceReport {
+    /// Who said it; [`NodeId::ANY`] when it is only remembered.
+    gateway: NodeId,
+    /// Its session has ended.
+    lost: bool,
+    view: Arc<ServiceView>,
+}
+
+/// What is said of one service: by each session's gateway, and by the last one that was lost.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ServiceReports {
+    /// The latest comes last.
+    reports: Vec<ServiceReport>,
+    /// Since when there is something newer than what the lost gateway said.
+    replaced_since: Option<Instant>,
+}
+
+impl ServiceReports {
+    /// What was known earlier: good until a gateway says something.
+    pub(super) fn from_cache(view: Arc<ServiceView>) -> Self {
+        let report = ServiceReport { gateway: NodeId::ANY, lost: true, view };
+        Self { reports: vec![report], replaced_since: None }
+    }
+
+    /// Takes what the gateway of a session says.
+    pub(super) fn insert(&mut self, gateway: NodeId, view: Arc<ServiceView>, now: Instant) {
+        self.reports
+            .retain(|report| report.gateway != NodeId::ANY && (report.lost || report.gateway != gateway));
+        if self.has_lost_report() {
+            self.replaced_since.get_or_insert(now);
+        }
+        self.reports.push(ServiceReport { gateway, lost: false, view });
+    }
+
+    /// The session with `by` has ended: what it said is forgotten, if another says something.
+    pub(super) fn remove_gateway(&mut self, gateway: NodeId) {
+        let others = self.reports.iter().any(|report| !report.lost && report.gateway != gateway);
+        if others {
+            self.reports.retain(|report| report.lost || report.gateway != gateway);
+            return;
+        }
+        if self.reports.iter().any(|report| !report.lost) {
+            // what was lost before it is older still
+            self.reports.retain(|report| !report.lost);
+            self.replaced_since = None;
+        }
+        self.reports.iter_mut().for_each(|report| report.lost = true);
+    }
+
+    /// Forgets what a lost gateway said when others have said something for a while; whether it did.
+    pub(super) fn expire(&mut self, now: Instant) -> bool {
+        let due = self
+            .replaced_since
+            .is_some_and(|since| now.saturating_duration_since(since) >= LOST_GATEWAY_GRACE);
+        if due {
+            self.reports.retain(|report| !report.lost);
+            self.replaced_since = None;
+        }
+        due
+    }
+
+    /// Whether there is something that [`expire`](Self::expire) will forget.
+    pub(super) fn has_pending_expiry(&self) -> bool {
+        self.replaced_since.is_some()
+    }
+
+    fn has_lost_report(&self) -> bool {
+        self.reports.iter().any(|report| report.lost)
+    }
+
+    /// Of each cluster the best offer; `None` if nothing was said. The order is that of the longest list.
+    pub(super) fn merged(&self) -> Option<Arc<ServiceView>> {
+        let longest = self.reports.iter().max_by_key(|report| report.view.offers.len())?;
+        if self.reports.len() == 1 {
+            return Some(Arc::clone(&longest.view));
+        }
+        let mut offers: Vec<Offer> = Vec::with_capacity(longest.view.offers.len());
+        let others = self.reports.iter().flat_map(|report| &report.view.offers);
+        for offer in longest.view.offers.iter().chain(others) {
+            let cluster = offer.cluster.id;
+            if offers.iter().all(|known| known.cluster.id != cluster) {
+                offers.extend(self.best(cluster).cloned());
+            }
+        }
+        Some(Arc::new(ServiceView { name: longest.view.name.clone(), offers }))
+    }
+
+    /// The best offer of `cluster`: of equals the latest, and one of a lost gateway only if no other has a healthy endpoint.
+    fn best(&self, cluster: ClusterId) -> Option<&Offer> {
+        let best = |left: bool| {
+            let reports = self.reports.iter().filter(|report| report.lost == left);
+            let offers = reports.flat_map(|report| &report.view.offers);
+            offers
+                .filter(|offer| offer.cluster.id == cluster)
+                .max_by_key(|offer| (offer.stale_for.is_none(), offer.healthy > 0, offer.endpoints.len()))
+        };
+        let (live, lost) = (best(false), best(true));
+        match (live, lost) {
+            (Some(live), Some(lost)) if live.healthy == 0 && lost.healthy > 0 => Some(lost),
+            (live, lost) => live.or(lost),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{name, view};
+    use super::*;
+
+    const A: NodeId = NodeId(1);
+    const B: NodeId = NodeId(2);
+
+    fn told(healthy: u32) -> Arc<ServiceView> {
+        Arc::new(view("pay.shop", healthy))
+    }
+
+    fn nothing() -> Arc<ServiceView> {
+        Arc::new(ServiceView { name: name("pay.shop"), offers: Vec::new() })
+    }
+
+    fn healthy(told: &ServiceReports) -> Option<u32> {
+        told.merged().unwrap().offers.first().map(|offer| offer.healthy)
+    }
+
+    #[test]
+    fn a_gateway_that_knows_less_does_not_hide_what_another_knows() {
+        let (mut all, now) = (ServiceReports::default(), Instant::now());
+        assert!(all.merged().is_none());
+        all.insert(A, told(3), now);
+        all.insert(B, nothing(), now);
+        assert_eq!(healthy(&all), Some(3));
+        all.insert(B, told(0), now);
+        assert_eq!(healthy(&all), Some(3));
+        // between equals the latest counts
+        all.insert(B, told(2), now);
+        assert_eq!(healthy(&all), Some(2));
+        let mut stale = view("pay.shop", 9);
+        stale.offers[0].stale_for = Some(4);
+        all.insert(A, Arc::new(stale), now);
+        assert_eq!(healthy(&all), Some(2));
+        // what all say is so
+        all.insert(A, nothing(), now);
+        all.insert(B, nothing(), now);
+        assert_eq!(healthy(&all), None);
+    }
+
+    #[test]
+    fn each_cluster_has_its_best_offer() {
+        let (mut all, now) = (ServiceReports::default(), Instant::now());
+        let mut both = view("pay.shop", 0);
+        both.offers.extend(view("pay.shop", 5).offers);
+        both.offers[1].cluster.id = ClusterId::new(8).unwrap();
+        all.insert(A, Arc::new(both), now);
+        all.insert(B, told(4), now);
+        let merged = all.merged().unwrap();
+        let of: Vec<(u32, u32)> = merged.offers.iter().map(|o| (o.cluster.id.get(), o.healthy)).collect();
+        assert_eq!(of, [(7, 4), (8, 5)]);
+    }
+
+    #[test]
+    fn what_a_lost_gateway_said_goes_when_another_says_something() {
+        let (mut all, now) = (ServiceReports::default(), Instant::now());
+        all.insert(A, told(3), now);
+        all.insert(B, told(2), now);
+        all.remove_gateway(A);
+        assert_eq!((healthy(&all), all.reports.len()), (Some(2), 1));
+        all.remove_gateway(B);
+        assert_eq!(healthy(&all), Some(2), "there is nothing better");
+        // the only gateway is back, and has to learn first
+        all.insert(B, told(0), now);
+        assert_eq!(healthy(&all), Some(2));
+        assert!(!all.expire(now + LOST_GATEWAY_GRACE / 2) && all.has_pending_expiry());
+        all.insert(B, told(1), now);
+        assert_eq!(healthy(&all), Some(1), "a healthy endpoint counts at once");
+        all.insert(B, told(0), now);
+        assert!(all.expire(now + LOST_GATEWAY_GRACE) && !all.has_pending_expiry());
+        assert_eq!((healthy(&all), all.reports.len()), (Some(0), 1));
+    }
+
+    #[test]
+    fn what_is_only_remembered_goes_at_once() {
+        let mut all = ServiceReports::from_cache(told(3));
+        assert_eq!(healthy(&all), Some(3));
+        all.remove_gateway(A);
+        assert_eq!(healthy(&all), Some(3));
+        all.insert(A, nothing(), Instant::now());
+        assert_eq!((healthy(&all), all.has_pending_expiry()), (None, false));
+    }
+
+    #[test]
+    fn a_gateway_that_comes_and_goes_leaves_one_account() {
+        let (mut all, now) = (ServiceReports::default(), Instant::now());
+        for _ in 0..10 {
+            all.insert(A, told(3), now);
+            all.insert(B, told(3), now);
+            all.remove_gateway(A);
+            all.remove_gateway(B);
+            assert_eq!(all.reports.len(), 1);
+        }
+    }
+}

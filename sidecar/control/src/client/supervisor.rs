@@ -1,0 +1,431 @@
+//! Keeps sessions with the best gateways, and says how they are. The only writer of
+//! [`ControlStatus`].
+
+use super::reconnect_jitter::{ReconnectJitter, SessionDemand, leave_at};
+use super::registration::RegistrationError;
+use super::restart_detection::RestartDetector;
+use super::session::{GatewaySession, SessionEvent, SessionLoss, SessionRequest};
+use super::session_selection::{ExistingSession, SessionCandidate, plan_sessions};
+use super::shared_state::{ClientState, ControlStatus};
+use crate::log_throttle::MessageThrottle;
+use causeway_model::{GatewayRole, NodeId};
+use causeway_runtime::{Backoff, Tasks};
+use causeway_transport::{GatewayPathStatus, OverlayEndpoint};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+const LOG_TARGET: &str = "causeway_client::control::supervisor";
+
+/// How often the gateways are looked at: one that died is replaced within twice this.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long there must have been no connection to a gateway that answers before the sidecar calls itself alone.
+const ISOLATION_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same right after the start, when no probe has been answered yet.
+const STARTUP_ISOLATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// The shortest and the longest wait before a gateway that failed is tried again.
+const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// The same for one that said that it has too much to do.
+const OVERLOADED_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
+/// A session that lived this long was a success.
+const STABLE_SESSION: Duration = Duration::from_secs(10);
+/// How long a gateway that said that it would stop is left alone.
+const DRAIN_COOLDOWN: Duration = Duration::from_secs(3);
+/// How often the loss of one gateway's session is told.
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+/// The most events that wait; sessions wait when there are more.
+const EVENT_QUEUE: usize = 64;
+/// The most requests that wait in a session.
+const REQUEST_QUEUE: usize = 8;
+
+/// A session that runs.
+struct RunningSession {
+    restarts: RestartDetector,
+    /// Its gateway was started again meanwhile.
+    orphaned: bool,
+    stop: CancellationToken,
+    requests: mpsc::Sender<SessionRequest>,
+    connected: bool,
+    registered: bool,
+    refused: Option<(RegistrationError, bool)>,
+    /// Its gateway said that it is about to stop: when to leave it, once there is another.
+    leave_at: Option<Instant>,
+}
+
+/// What is known of a gateway beyond its session.
+struct GatewayHistory {
+    alive: bool,
+    /// Since when it has answered, or not.
+    since: Instant,
+    backoff: Backoff,
+    overloaded: Backoff,
+    retry_at: Instant,
+    /// It said that it would stop, and has not come back since.
+    drained: bool,
+    cause: Option<String>,
+    log_throttle: MessageThrottle,
+}
+
+impl GatewayHistory {
+    fn new(now: Instant) -> Self {
+        Self {
+            alive: false,
+            since: now,
+            backoff: Backoff::new(RETRY_BACKOFF.0, RETRY_BACKOFF.1),
+            overloaded: Backoff::new(OVERLOADED_BACKOFF.0, OVERLOADED_BACKOFF.1),
+            retry_at: now,
+            drained: false,
+            cause: None,
+            log_throttle: MessageThrottle::new(LOG_INTERVAL),
+        }
+    }
+
+    /// The session with it was lost: not again before a while.
+    fn back_off(&mut self, now: Instant, lost: &SessionLoss, random: f64) {
+        let backoff = if lost.overloaded { &mut self.overloaded } else { &mut self.backoff };
+        self.retry_at = self.retry_at.max(now + backoff.next_delay(random));
+    }
+
+    /// The session with it was a success.
+    fn reset_backoff(&mut self) {
+        self.backoff.reset();
+        self.overloaded.reset();
+    }
+}
+
+pub(super) struct SessionSupervisor {
+    shared: Arc<ClientState>,
+    endpoint: OverlayEndpoint,
+    count: usize,
+    tasks: Tasks,
+    event_sender: mpsc::Sender<(NodeId, SessionEvent)>,
+    events: mpsc::Receiver<(NodeId, SessionEvent)>,
+    running: BTreeMap<NodeId, RunningSession>,
+    history: BTreeMap<NodeId, GatewayHistory>,
+    jitter: ReconnectJitter,
+    disconnected_since: Option<Instant>,
+    isolation_timeout: Duration,
+}
+
+impl SessionSupervisor {
+    pub(super) fn new(
+        shared: Arc<ClientState>,
+        endpoint: OverlayEndpoint,
+        count: usize,
+        tasks: Tasks,
+    ) -> Self {
+        let (event_sender, events) = mpsc::channel(EVENT_QUEUE);
+        Self {
+            shared,
+            endpoint,
+            count,
+            tasks,
+            event_sender,
+            events,
+            running: BTreeMap::new(),
+            history: BTreeMap::new(),
+            jitter: ReconnectJitter::default(),
+            disconnected_since: None,
+            isolation_timeout: STARTUP_ISOLATION_TIMEOUT,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let token = self.tasks.token();
+        loop {
+            self.reconcile(Instant::now());
+            tokio::select! {
+                () = token.cancelled() => return,
+                event = self.events.recv() => {
+                    if let Some((node, event)) = event {
+                        self.handle_event(node, event, Instant::now());
+                    }
+                }
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
+            }
+        }
+    }
+
+    fn reconcile(&mut self, now: Instant) {
+        let statuses = self.shared.overlay.gateways();
+        self.stop_orphaned(&statuses);
+        self.shared.expire(now);
+        let candidates = self.candidates(&statuses, now);
+        let alive = self.history.values().filter(|history| history.alive).count();
+        self.shared.metrics.gateways_alive.set(i64::try_from(alive).unwrap_or(i64::MAX));
+        if !self.shared.leaving.is_cancelled() {
+            let existing: Vec<ExistingSession> = self
+                .running
+                .iter()
+                .map(|(&node, session)| ExistingSession {
+                    node,
+                    ready: session.registered || session.refused.is_some(),
+                })
+                .collect();
+            let plan = plan_sessions(self.shared.workload, self.count, &candidates, &existing);
+            if self.may_start(now, !plan.start.is_empty()) {
+                plan.start.into_iter().for_each(|node| self.start(node, &statuses));
+            }
+            for node in plan.stop {
+                if let Some(session) = self.running.get(&node) {
+                    session.stop.cancel();
+                }
+            }
+        }
+        self.publish(now, alive > 0);
+    }
+
+    /// Whether a session that is `wanted` may begin now.
+    fn may_start(&mut self, now: Instant, wanted: bool) -> bool {
+        let working = self.working();
+        if !wanted {
+            self.jitter.on_satisfied(working.len());
+            return false;
+        }
+        let leaves = self.running.values().any(|session| session.leave_at.is_some_and(|at| at <= now));
+        let demand = SessionDemand { working: working.len(), leaving: leaves && !working.is_empty() };
+        self.jitter.may_start(now, demand, rand::random())
+    }
+
+    /// The gateways with a session that works, and that are here to stay.
+    fn working(&self) -> Vec<NodeId> {
+        let alive = |node: &NodeId| self.history.get(node).is_some_and(|history| history.alive);
+        let works = |(node, session): &(&NodeId, &RunningSession)| {
+            session.registered && session.leave_at.is_none() && alive(node)
+        };
+        self.running.iter().filter(works).map(|(&node, _)| node).collect()
+    }
+
+    /// Ends the sessions whose gateway was started again: it knows nothing of them, and this side would notice only by silence.
+    fn stop_orphaned(&mut self, statuses: &[GatewayPathStatus]) {
+        for (&node, session) in &mut self.running {
+            if session.restarts.detect_restart(node, statuses) && !session.orphaned {
+                session.orphaned = true;
+                session.stop.cancel();
+            }
+        }
+    }
+
+    /// The gateways that speak the control protocol, as seen at `now`.
+    fn candidates(&mut self, statuses: &[GatewayPathStatus], now: Instant) -> Vec<SessionCandidate> {
+        let facts = self.shared.gateways.borrow().clone();
+        let answering: BTreeSet<NodeId> = statuses.iter().filter(|s| s.alive).map(|s| s.node).collect();
+        self.history.retain(|node, _| facts.iter().any(|gateway| gateway.node == *node));
+        let another_works = !self.working().is_empty();
+        let mut candidates = Vec::new();
+        for gateway in facts.iter() {
+            let node = gateway.node;
+            let history = self.history.entry(node).or_insert_with(|| GatewayHistory::new(now));
+            let alive = answering.contains(&node);
+            if std::mem::replace(&mut history.alive, alive) != alive {
+                history.since = now;
+                if alive && std::mem::take(&mut history.drained) {
+                    history.retry_at = now;
+                }
+            }
+            if gateway.role != GatewayRole::Gateway {
+                continue;
+            }
+            let blocked = match self.running.get(&node) {
+                // it may stop any moment: who has no other session does not wait
+                Some(session) => session.leave_at.is_some_and(|at| at <= now || !another_works),
+                None => now < history.retry_at,
+            };
+            let since = now.saturating_duration_since(history.since);
+            let distance = self.shared.distance(gateway);
+            candidates.push(SessionCandidate { node, distance, alive, since, blocked });
+        }
+        candidates
+    }
+
+    fn start(&mut self, node: NodeId, statuses: &[GatewayPathStatus]) {
+        let (requests, receiver) = mpsc::channel(REQUEST_QUEUE);
+        let stop = self.tasks.token().child_token();
+        let session = GatewaySession {
+            shared: self.shared.clone(),
+            endpoint: self.endpoint.clone(),
+            node,
+            requests: receiver,
+            events: self.event_sender.clone(),
+            stop: stop.clone(),
+        };
+        self.tasks.spawn(format!("control-session-{node}"), session.run());
+        let mut restarts = RestartDetector::default();
+        restarts.detect_restart(node, statuses);
+        let running = RunningSession {
+            restarts,
+            orphaned: false,
+            stop,
+            requests,
+            connected: false,
+            registered: false,
+            refused: None,
+            leave_at: None,
+        };
+        self.running.insert(node, running);
+    }
+
+    fn handle_event(&mut self, node: NodeId, event: SessionEvent, now: Instant) {
+        if let SessionEvent::Ended { lost, duration } = event {
+            return self.on_session_ended(node, lost, duration, now);
+        }
+        let Some(session) = self.running.get_mut(&node) else { return };
+        match event {
+            SessionEvent::Connected => {
+                session.connected = true;
+                self.shared.set_session(node, Some(session.requests.clone()));
+                self.shared.metrics.connections.inc();
+                tracing::info!(target: LOG_TARGET, gateway = %node, "control connection stands");
+            }
+            SessionEvent::Registered => {
+                session.registered = true;
+                session.refused = None;
+                if let Some(history) = self.history.get_mut(&node) {
+                    history.cause = None;
+                }
+            }
+            SessionEvent::Refused { refusal, fatal } => {
+                let error = RegistrationError { reason: refusal.reason, message: refusal.message };
+                session.registered = false;
+                let changed =
+                    session.refused.as_ref().is_none_or(|(known, was)| *known != error || *was != fatal);
+                session.refused = Some((error.clone(), fatal));
+                // one that is for good ends the process, which says why, unless another gateway has accepted it
+                let ends = fatal && !self.running.values().any(|session| session.registered);
+                if changed && !ends {
+                    let (reason, message) = (error.reason, error.message);
+                    tracing::warn!(target: LOG_TARGET, gateway = %node, reason, message, "the gateway refused to register this workload");
+                }
+            }
+            SessionEvent::Draining => {
+                session.leave_at.get_or_insert_with(|| leave_at(now, rand::random()));
+                tracing::info!(target: LOG_TARGET, gateway = %node, "the gateway is about to stop");
+            }
+            SessionEvent::Ended { .. } => {}
+        }
+    }
+
+    fn on_session_ended(&mut self, node: NodeId, lost: Option<SessionLoss>, lived: Duration, now: Instant) {
+        let Some(session) = self.running.remove(&node) else { return };
+        self.shared.on_session_closed(node);
+        if session.connected {
+            self.shared.metrics.connections.dec();
+        }
+        let leaving = self.shared.leaving.is_cancelled();
+        let Some(history) = self.history.get_mut(&node) else { return };
+        if session.orphaned && lost.is_none() && !leaving {
+            self.shared.metrics.reconnects.inc();
+            tracing::info!(target: LOG_TARGET, gateway = %node, "the gateway was started again, connecting anew");
+            return;
+        }
+        if session.leave_at.is_some() {
+            history.retry_at = now + DRAIN_COOLDOWN;
+            history.drained = true;
+        }
+        let Some(lost) = lost.filter(|_| !leaving) else { return };
+        self.shared.metrics.reconnects.inc();
+        if lived >= STABLE_SESSION && session.connected {
+            history.reset_backoff();
+        }
+        history.back_off(now, &lost, rand::random());
+        if history.log_throttle.allow(now) {
+            let stood = session.connected;
+            tracing::warn!(target: LOG_TARGET, gateway = %node, stood, cause = lost.cause, "control connection lost, trying again");
+        }
+        history.cause = Some(lost.cause);
+    }
+
+    fn publish(&mut self, now: Instant, any_alive: bool) {
+        let connected: Vec<NodeId> =
+            self.running.iter().filter(|(_, session)| session.connected).map(|(&node, _)| node).collect();
+        // at the address of a lost gateway another one may answer; and a connection to one that does not answer times out later
+        let answers = |node: &NodeId| self.history.get(node).is_some_and(|history| history.alive);
+        let disconnected = !connected.iter().any(answers);
+        self.disconnected_since =
+            if disconnected { Some(self.disconnected_since.unwrap_or(now)) } else { None };
+        let leaving = self.shared.leaving.is_cancelled();
+        let isolated_since = self
+            .disconnected_since
+            .filter(|&since| !leaving && now.saturating_duration_since(since) >= self.isolation_timeout);
+        if !disconnected {
+            self.isolation_timeout = ISOLATION_TIMEOUT;
+        }
+        let registered = self.running.values().any(|session| session.registered);
+        let refused = || {
+            self.running
+                .values()
+                .filter_map(|session| session.refused.clone())
+                .max_by_key(|(_, fatal)| *fatal)
+        };
+        let refused = if registered { None } else { refused() };
+        let lost = || self.history.iter().find_map(|(node, history)| Some((node, history.cause.as_ref()?)));
+        let error = match &refused {
+            Some((error, _)) => Some(error.to_string()),
+            None if registered => None,
+            None => lost().map(|(node, cause)| format!("gateway {node}: {cause}")),
+        };
+        // a gateway that has not answered yet may know better
+        let unanswered = self
+            .running
+            .values()
+            .any(|session| session.connected && !session.registered && session.refused.is_none());
+        let registration_error = refused.filter(|(_, fatal)| *fatal && !unanswered).map(|(error, _)| error);
+        self.report_isolation(isolated_since, any_alive, connected.len());
+        let state = ControlStatus { connected, registered, error, registration_error, isolated_since };
+        self.shared.status.send_if_modified(|known| {
+            let changed = *known != state;
+            *known = state;
+            changed
+        });
+    }
+
+    /// Logs the beginning and the end of being alone.
+    fn report_isolation(&self, isolated_since: Option<Instant>, any_alive: bool, connections: usize) {
+        let was = self.shared.status.borrow().isolated_since;
+        self.shared.metrics.alone.set(i64::from(isolated_since.is_some()));
+        match (was, isolated_since) {
+            (None, Some(_)) => tracing::warn!(
+                target: LOG_TARGET,
+                probes_answered = any_alive,
+                known_services = self.shared.services.count_known(),
+                svid_expires_at =
+                    crate::timestamp::format_timestamp(crate::timestamp::unix_secs(self.shared.svid.current().not_after())),
+                "no gateway answers: connections inside the cluster go on, services are used as last known, and nothing \
+                 new is learned until a gateway is back"
+            ),
+            (Some(since), None) => {
+                tracing::info!(target: LOG_TARGET, after = ?since.elapsed(), connections, "gateways answer again");
+            }
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gateway_that_is_overloaded_is_left_alone_for_longer() {
+        let now = Instant::now();
+        let lost = |overloaded| SessionLoss { cause: "x".into(), overloaded };
+        for random in [0.0, 0.5, 0.999] {
+            let mut history = GatewayHistory::new(now);
+            history.back_off(now, &lost(false), random);
+            assert!(history.retry_at <= now + 2 * RETRY_BACKOFF.0);
+            history.back_off(now, &lost(true), random);
+            assert!(history.retry_at >= now + Duration::from_secs(1), "it starts at a second");
+            let first = history.retry_at;
+            for _ in 0..10 {
+                history.back_off(now, &lost(true), 0.999);
+            }
+            assert!(history.retry_at > first && history.retry_at <= now + OVERLOADED_BACKOFF.1);
+            history.reset_backoff();
+            history.retry_at = now;
+            history.back_off(now, &lost(true), 0.0);
+            assert_eq!(history.retry_at, now + OVERLOADED_BACKOFF.0);
+        }
+    }
+}

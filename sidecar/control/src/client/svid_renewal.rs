@@ -1,0 +1,164 @@
+//! Renews the SVID in time, through any gateway.
+
+use super::session::SessionRequest;
+use super::shared_state::ClientState;
+use super::svid_status::RequestedRenewal;
+use crate::bootstrap::accept_issue;
+use crate::timestamp::{format_timestamp, unix_secs};
+use causeway_identity::{KeyPair, Svid};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+const LOG_TARGET: &str = "causeway_client::control::renewal";
+
+/// The longest sleep: the wall clock may be set, and another task may have replaced the SVID.
+const MAX_SLEEP: Duration = Duration::from_secs(60);
+/// When a renewal that failed is tried again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// The shortest wait where nobody could be asked.
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(200);
+/// How long one gateway may take.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Renews until `token` is cancelled.
+pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
+    let (mut state, mut requested) = (shared.status.subscribe(), shared.svid_status.requested());
+    // not before then, once it has failed
+    let mut retry_at: Option<Instant> = None;
+    loop {
+        let svid = shared.svid.current();
+        let expires = i64::try_from(unix_secs(svid.not_after())).unwrap_or(i64::MAX);
+        shared.metrics.svid_expires_at.set(expires);
+        let due = *requested.borrow_and_update();
+        let left = time_left(&svid, due, SystemTime::now());
+        let disconnected = shared.sessions().is_empty();
+        let now = Instant::now();
+        let wait = match (left, retry_at.filter(|retry_at| *retry_at > now)) {
+            (Some(left), _) => left.min(MAX_SLEEP),
+            (None, Some(retry_at)) => retry_at.duration_since(now),
+            (None, None) => {
+                let again = try_renew(&shared).await;
+                retry_at = again.map(|again| Instant::now() + again);
+                again.unwrap_or_default()
+            }
+        };
+        let connected = async {
+            // one that was due while there was nobody to ask is renewed as soon as there is somebody
+            tokio::time::sleep(MIN_RETRY_DELAY).await;
+            if state.wait_for(|state| !state.connected.is_empty()).await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            () = token.cancelled() => return,
+            () = tokio::time::sleep(wait) => {}
+            // the picture has the sender, so this cannot fail
+            _ = requested.changed() => {}
+            () = connected, if disconnected && left.is_none() => retry_at = None,
+        }
+    }
+}
+
+/// How long there is until the SVID is to be renewed, because it ends or because a gateway asked for it; `None` when it is to be
+/// now.
+fn time_left(svid: &Svid, requested: Option<RequestedRenewal>, now: SystemTime) -> Option<Duration> {
+    let life = svid.renewal_due().duration_since(now).ok();
+    let requested = requested.map(|requested| requested.at.saturating_duration_since(Instant::now()));
+    let left = requested.map_or(life, |requested| life.map(|life| life.min(requested)));
+    left.filter(|left| !left.is_zero())
+}
+
+/// Renews once; how long to wait until another try, if it failed.
+async fn try_renew(shared: &ClientState) -> Option<Duration> {
+    match renew(shared).await {
+        Ok(svid) => {
+            shared.metrics.renewals.inc();
+            tracing::info!(target: LOG_TARGET, id = %svid.id(), until = format_timestamp(unix_secs(svid.not_after())), "the identity was renewed");
+            None
+        }
+        Err(cause) => {
+            shared.metrics.renewals_failed.inc();
+            let expires_at = format_timestamp(unix_secs(shared.svid.current().not_after()));
+            tracing::warn!(
+                target: LOG_TARGET,
+                cause,
+                expires_at,
+                "the identity is due and was not renewed, trying again in a minute"
+            );
+            Some(RETRY_INTERVAL)
+        }
+    }
+}
+
+async fn renew(shared: &ClientState) -> Result<Arc<Svid>, String> {
+    let key = KeyPair::generate().map_err(|error| error.to_string())?;
+    let csr = key.csr().map_err(|error| error.to_string())?;
+    let mut cause = "no control connection stands".to_owned();
+    for session in shared.sessions() {
+        let (reply, response) = oneshot::channel();
+        let request = async {
+            session.send(SessionRequest::Renew { csr: csr.clone(), reply }).await.ok()?;
+            response.await.ok()
+        };
+        let issued = match tokio::time::timeout(RESPONSE_TIMEOUT, request).await {
+            Ok(Some(Ok(issued))) => issued,
+            Ok(Some(Err(refused))) => {
+                cause = refused;
+                continue;
+            }
+            Ok(None) => {
+                cause = "the control connection ended".to_owned();
+                continue;
+            }
+            Err(_) => {
+                cause = format!("no answer within {RESPONSE_TIMEOUT:?}");
+                continue;
+            }
+        };
+        let domain = &shared.cluster.trust_domain;
+        match accept_issue(issued, key.clone(), domain, None, SystemTime::now()) {
+            Ok((svid, _)) if svid.id() != shared.svid.current().id() => {
+                cause = format!("the gateway issued {} instead", svid.id());
+            }
+            Ok((svid, bundle)) => match shared.install_renewed_svid(svid, bundle) {
+                Ok(current) => {
+                    shared.save_identity(current.clone()).await;
+                    shared.dirty.notify_one();
+                    return Ok(current);
+                }
+                Err(useless) => cause = useless,
+            },
+            Err(bad) => cause = bad,
+        }
+    }
+    Err(cause)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use causeway_identity::ClusterCa;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    #[test]
+    fn an_identity_is_renewed_in_time_or_when_it_is_asked_for() {
+        let now = SystemTime::now();
+        let ca = ClusterCa::create(&"iad.mesh".parse().unwrap(), now).unwrap();
+        let key = KeyPair::generate().unwrap();
+        let id = "spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap();
+        let chain = ca.sign_svid(&key.csr().unwrap(), &id, now, 24 * HOUR).unwrap();
+        let svid = Svid::new(chain, key).unwrap();
+        let left = |after| time_left(&svid, None, now + after);
+        // after two thirds of its life, give or take a twentieth
+        assert!(left(Duration::ZERO).is_some_and(|left| left > 14 * HOUR && left < 18 * HOUR));
+        assert_eq!(left(18 * HOUR), None);
+        assert_eq!(left(48 * HOUR), None, "an expired one is due");
+        let asked = |wait| Some(RequestedRenewal { root: [1; 8], at: Instant::now() + wait });
+        assert!(time_left(&svid, asked(HOUR), now).is_some_and(|left| left <= HOUR));
+        assert_eq!(time_left(&svid, asked(Duration::ZERO), now), None);
+        assert_eq!(time_left(&svid, asked(HOUR), now + 20 * HOUR), None);
+    }
+}

@@ -1,0 +1,49 @@
+//! What clusters are called, as far as gateways have told: identities and messages between sidecars have trust domains and numbers only.
+
+use causeway_model::{ClusterName, TrustDomain};
+use causeway_wire::control::MAX_BUNDLES;
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError, RwLock};
+
+/// The names of clusters by trust domain, for logs. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterNames(Arc<RwLock<BTreeMap<TrustDomain, ClusterName>>>);
+
+impl ClusterNames {
+    /// The name of the cluster with `domain`, if it is known.
+    pub fn get(&self, domain: &TrustDomain) -> Option<ClusterName> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).get(domain).cloned()
+    }
+
+    /// A gateway has told a name.
+    pub(crate) fn insert(&self, domain: &TrustDomain, name: &ClusterName) {
+        if self.get(domain).as_ref() == Some(name) {
+            return;
+        }
+        let mut known = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        if known.len() < MAX_BUNDLES || known.contains_key(domain) {
+            known.insert(domain.clone(), name.clone());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_name_counts_and_memory_is_bounded() {
+        let names = ClusterNames::default();
+        let domain = |n: usize| format!("c{n}.mesh").parse::<TrustDomain>().unwrap();
+        assert_eq!(names.get(&domain(0)), None);
+        for name in ["old", "new"] {
+            names.insert(&domain(0), &name.parse().unwrap());
+        }
+        (1..2 * MAX_BUNDLES).for_each(|n| names.insert(&domain(n), &"x".parse().unwrap()));
+        assert_eq!(names.get(&domain(0)), Some("new".parse().unwrap()));
+        assert_eq!(
+            (names.get(&domain(MAX_BUNDLES - 1)).is_some(), names.get(&domain(MAX_BUNDLES))),
+            (true, None)
+        );
+    }
+}

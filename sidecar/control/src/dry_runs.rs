@@ -1,0 +1,74 @@
+//! What access policies in dry-run mode would have refused, from when it is seen until a gateway is told.
+
+use causeway_model::DryRunRefusal;
+use causeway_policy::DryRunCounter;
+use causeway_wire::control::{DryRunReport, MAX_DRY_RUN_REFUSALS};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+/// What access policies in dry-run mode would have refused and no gateway was told yet. Clones share it. It tells
+/// [`MAX_DRY_RUN_REFUSALS`] callers apart, and only counts the rest.
+#[derive(Clone, Debug)]
+pub struct DryRunBuffer(Arc<Mutex<DryRunCounter>>);
+
+impl Default for DryRunBuffer {
+    fn default() -> Self {
+        Self(Arc::new(Mutex::new(DryRunCounter::new(MAX_DRY_RUN_REFUSALS, MAX_DRY_RUN_REFUSALS))))
+    }
+}
+
+impl DryRunBuffer {
+    fn tally(&self) -> MutexGuard<'_, DryRunCounter> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts `refusal`; a gateway is told within a few seconds.
+    pub fn add(&self, refusal: DryRunRefusal) {
+        self.tally().add(Instant::now(), refusal);
+    }
+
+    /// What is to be told, if there is something: whoever takes it tells it.
+    pub fn take(&self) -> Option<DryRunReport> {
+        let mut tally = self.tally();
+        if tally.is_empty() {
+            return None;
+        }
+        let report =
+            DryRunReport { refusals: tally.refusals(Instant::now()).collect(), others: tally.others() };
+        tally.clear();
+        Some(report)
+    }
+
+    /// It could not be told.
+    pub(crate) fn put_back(&self, report: DryRunReport) {
+        let (mut tally, now) = (self.tally(), Instant::now());
+        report.refusals.into_iter().for_each(|refusal| tally.add(now, refusal));
+        tally.add_others(report.others);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_could_not_be_told_is_told_with_what_came_since() {
+        let dry_runs = DryRunBuffer::default();
+        assert_eq!(dry_runs.take(), None);
+        let refusal = DryRunRefusal {
+            service: "pay.shop".parse().unwrap(),
+            rule: None,
+            caller: "spiffe://iad.mesh/ns/shop/sa/job".parse().unwrap(),
+            count: 2,
+            ago_ms: 0,
+            last: "GET /".to_owned(),
+        };
+        dry_runs.add(refusal.clone());
+        let taken = dry_runs.take().unwrap();
+        assert_eq!(dry_runs.take(), None, "it is told once");
+        dry_runs.add(refusal);
+        dry_runs.put_back(DryRunReport { others: 7, ..taken });
+        let all = dry_runs.take().unwrap();
+        assert_eq!((all.refusals.len(), all.refusals[0].count, all.others), (1, 4, 7));
+    }
+}

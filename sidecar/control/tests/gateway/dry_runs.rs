@@ -1,0 +1,59 @@
+//! What dry runs of access policies would have refused reaches one gateway, once.
+
+use super::*;
+use causeway_model::DryRunRefusal;
+use causeway_wire::control::own_version;
+
+/// One that `count` requests of the same caller make.
+fn refusal(count: u64) -> DryRunRefusal {
+    DryRunRefusal {
+        service: name("web.shop"),
+        rule: None,
+        caller: "spiffe://iad.mesh/ns/shop/sa/job".parse().unwrap(),
+        count,
+        ago_ms: 0,
+        last: "GET /".to_owned(),
+    }
+}
+
+/// The counts that gateways were told, in their order.
+fn told(world: &World) -> Vec<u64> {
+    let heard = world.heard.lock().unwrap();
+    let reports = heard.iter().filter_map(|(_, message)| match message {
+        ToGateway::DryRuns(report) => Some(report.refusals.iter().map(|refusal| refusal.count).sum()),
+        _ => None,
+    });
+    reports.collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_a_dry_run_would_refuse_is_told_once_and_to_the_end() {
+    let world = World::new("iad.mesh");
+    *world.version.lock().unwrap() = own_version();
+    let gateways = three(&world);
+    let joined = join(config(Some(world.token(&[gateways[0].addr], &["web.shop"])), None)).await.unwrap();
+    let dry_runs = DryRunBuffer::default();
+    // before there is a connection
+    dry_runs.add(refusal(2));
+    let sidecar = Sidecar::with(joined, dry_runs.clone());
+    sidecar.connected(2).await;
+    until("it is told", || !told(&world).is_empty()).await;
+    dry_runs.add(refusal(3));
+    sidecar.control.deregister().await;
+    assert_eq!(told(&world), [2, 3]);
+    sidecar.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gateway_that_knows_no_access_policies_is_told_nothing_of_them() {
+    let world = World::new("iad.mesh");
+    let gateways = three(&world);
+    let joined = join(config(Some(world.token(&[gateways[0].addr], &["web.shop"])), None)).await.unwrap();
+    let dry_runs = DryRunBuffer::default();
+    dry_runs.add(refusal(2));
+    let sidecar = Sidecar::with(joined, dry_runs);
+    sidecar.connected(2).await;
+    sidecar.control.deregister().await;
+    assert!(told(&world).is_empty());
+    sidecar.stop().await;
+}

@@ -1,0 +1,195 @@
+//! Writing messages: their header sections, and their bodies as the headers say.
+
+use super::BodyFraming;
+use bytes::{Buf, Bytes, BytesMut};
+use http::HeaderMap;
+use http::header::{CONTENT_LENGTH, HeaderName, TRANSFER_ENCODING};
+use http_body_util::BodyExt;
+use hyper::body::{Body, Frame};
+use std::io::{self, ErrorKind, IoSlice};
+use std::sync::Arc;
+use tokio::net::TcpStream;
+
+/// How many parts go into one write.
+const MAX_IO_SLICES: usize = 16;
+
+/// Why a body was not written to its end.
+#[derive(Debug)]
+pub(super) enum Http1WriteError<E> {
+    /// The connection failed.
+    Connection,
+    /// The body ended in an error.
+    Body(E),
+    /// It has another length than its header says.
+    Length,
+}
+
+/// Adds a header section to `out`: `first`, the line before the fields, and what tells the end of the body.
+pub(super) fn write_head(out: &mut BytesMut, first: &[&[u8]], headers: &HeaderMap, framing: BodyFraming) {
+    first.iter().for_each(|part| out.extend_from_slice(part));
+    out.extend_from_slice(b"\r\n");
+    for (name, value) in headers {
+        // what is said of a body that does not follow is passed on
+        let frames = *name == TRANSFER_ENCODING || (*name == CONTENT_LENGTH && framing != BodyFraming::Empty);
+        if !frames {
+            write_header(out, name, value.as_bytes());
+        }
+    }
+    let codings = headers.get(TRANSFER_ENCODING).map(|codings| codings.as_bytes());
+    match (framing, codings) {
+        (BodyFraming::Length(length), _) => write_header(out, &CONTENT_LENGTH, length.to_string().as_bytes()),
+        (BodyFraming::Chunked, Some(codings)) => {
+            write_header(out, &TRANSFER_ENCODING, &[codings, b", chunked"].concat());
+        }
+        (BodyFraming::Chunked, None) => write_header(out, &TRANSFER_ENCODING, b"chunked"),
+        (BodyFraming::UntilClose, Some(codings)) => write_header(out, &TRANSFER_ENCODING, codings),
+        (BodyFraming::Empty, _) | (BodyFraming::UntilClose, None) => {}
+    }
+    out.extend_from_slice(b"\r\n");
+}
+
+fn write_header(out: &mut BytesMut, name: &HeaderName, value: &[u8]) {
+    for part in [name.as_str().as_bytes(), b": ", value, b"\r\n"] {
+        out.extend_from_slice(part);
+    }
+}
+
+/// A message on its way.
+#[derive(Debug)]
+pub(super) struct Http1Writer<B> {
+    tcp: Arc<TcpStream>,
+    pub(super) body: B,
+    framing: BodyFraming,
+    /// What is to be written before the rest of the body.
+    parts: Vec<Bytes>,
+    /// The end of the body was taken.
+    body_done: bool,
+    /// How many bytes the system took.
+    pub(super) written: usize,
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Http1Writer<B> {
+    /// Writes `head`, then `body`, whose end is told by `framing`.
+    pub(super) fn new(tcp: Arc<TcpStream>, encoded_head: Bytes, body: B, framing: BodyFraming) -> Self {
+        let body_done = framing == BodyFraming::Empty || framing == BodyFraming::Length(0);
+        Self { tcp, body, framing, parts: vec![encoded_head], body_done, written: 0 }
+    }
+
+    /// Writes the rest. Cancel safe.
+    pub(super) async fn finish(&mut self) -> Result<(), Http1WriteError<B::Error>> {
+        while !self.body_done {
+            // what goes with the header need not wait for another write
+            let frame = tokio::select! {
+                biased;
+                frame = self.body.frame() => frame,
+                written = write_counted(&self.tcp, &mut self.parts, &mut self.written),
+                    if !self.parts.is_empty() =>
+                {
+                    written.map_err(|_| Http1WriteError::Connection)?;
+                    continue;
+                }
+            };
+            self.push_frame(frame.transpose().map_err(Http1WriteError::Body)?)?;
+            if !self.body_done {
+                self.write().await?;
+            }
+        }
+        self.write().await
+    }
+
+    async fn write(&mut self) -> Result<(), Http1WriteError<B::Error>> {
+        write_counted(&self.tcp, &mut self.parts, &mut self.written)
+            .await
+            .map_err(|_| Http1WriteError::Connection)
+    }
+
+    /// Takes the next frame of the body, or its end.
+    fn push_frame(&mut self, frame: Option<Frame<Bytes>>) -> Result<(), Http1WriteError<B::Error>> {
+        let Some(frame) = frame else { return self.end(&HeaderMap::new()) };
+        match frame.into_data() {
+            Ok(data) if data.is_empty() => {}
+            Ok(data) => {
+                self.data(data)?;
+                if self.body.is_end_stream() {
+                    return self.end(&HeaderMap::new());
+                }
+            }
+            Err(frame) => {
+                if let Ok(trailers) = frame.into_trailers() {
+                    return self.end(&trailers);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn data(&mut self, data: Bytes) -> Result<(), Http1WriteError<B::Error>> {
+        match &mut self.framing {
+            BodyFraming::Length(left) => {
+                *left = left.checked_sub(data.len() as u64).ok_or(Http1WriteError::Length)?;
+                self.parts.push(data);
+            }
+            BodyFraming::Chunked => {
+                let line = format!("{:x}\r\n", data.len());
+                self.parts.extend([line.into(), data, Bytes::from_static(b"\r\n")]);
+            }
+            BodyFraming::UntilClose => self.parts.push(data),
+            BodyFraming::Empty => {}
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, trailers: &HeaderMap) -> Result<(), Http1WriteError<B::Error>> {
+        self.body_done = true;
+        match self.framing {
+            BodyFraming::Length(1..) => return Err(Http1WriteError::Length),
+            BodyFraming::Chunked => {
+                let mut last = BytesMut::from(&b"0\r\n"[..]);
+                trailers.iter().for_each(|(name, value)| write_header(&mut last, name, value.as_bytes()));
+                last.extend_from_slice(b"\r\n");
+                self.parts.push(last.freeze());
+            }
+            BodyFraming::Length(0) | BodyFraming::Empty | BodyFraming::UntilClose => {}
+        }
+        Ok(())
+    }
+}
+
+/// Writes all of `parts`, which are taken out as they are written. Cancel safe.
+pub(super) async fn write(tcp: &TcpStream, parts: &mut Vec<Bytes>) -> io::Result<()> {
+    write_counted(tcp, parts, &mut 0).await
+}
+
+/// The same, which adds to `written` how many bytes were written.
+async fn write_counted(tcp: &TcpStream, parts: &mut Vec<Bytes>, written: &mut usize) -> io::Result<()> {
+    while !parts.is_empty() {
+        let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
+        let count = parts.len().min(MAX_IO_SLICES);
+        slices.iter_mut().zip(parts.iter()).for_each(|(slice, part)| *slice = IoSlice::new(part));
+        match tcp.try_write_vectored(&slices[..count]) {
+            Ok(count) => {
+                *written += count;
+                advance(parts, count);
+            }
+            Err(error) if error.kind() == ErrorKind::WouldBlock => tcp.writable().await?,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// Takes the first `count` bytes out of `parts`.
+fn advance(parts: &mut Vec<Bytes>, mut count: usize) {
+    let whole = parts.iter().take_while(|part| {
+        let whole = part.len() <= count;
+        if whole {
+            count -= part.len();
+        }
+        whole
+    });
+    let whole = whole.count();
+    parts.drain(..whole);
+    if let Some(part) = parts.first_mut() {
+        part.advance(count);
+    }
+}

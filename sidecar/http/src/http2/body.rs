@@ -1,0 +1,97 @@
+//! The body of a message as it comes over HTTP/2.
+
+use super::client::Http2StreamPermit;
+use bytes::Bytes;
+use h2::{Reason, RecvStream};
+use http::header::CONTENT_LENGTH;
+use http::{HeaderMap, HeaderValue};
+use hyper::body::{Body, Frame, SizeHint};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+/// What may follow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Http2BodyState {
+    Data,
+    Trailers,
+    Nothing,
+}
+
+/// The body of a message that an application sends over HTTP/2.
+#[derive(Debug)]
+pub struct Http2Body {
+    stream: RecvStream,
+    /// Bytes, as the header says.
+    length: Option<u64>,
+    next: Http2BodyState,
+    /// Counts the stream until it has ended.
+    _permit: Option<Arc<Http2StreamPermit>>,
+}
+
+impl Http2Body {
+    /// The body of a message with `fields`, which takes `place` on its connection.
+    pub(super) fn new(
+        stream: RecvStream,
+        headers: &HeaderMap,
+        permit: Option<Arc<Http2StreamPermit>>,
+    ) -> Self {
+        let length = headers.get(CONTENT_LENGTH).map(HeaderValue::to_str);
+        let length = length.and_then(|length| length.ok()?.parse().ok());
+        Self { stream, length, next: Http2BodyState::Data, _permit: permit }
+    }
+}
+
+impl Http2Body {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame<Bytes>>, h2::Error>> {
+        if self.next == Http2BodyState::Data {
+            match ready!(self.stream.poll_data(cx)) {
+                Some(Ok(data)) => {
+                    // it fails only if more is released than came
+                    let _ = self.stream.flow_control().release_capacity(data.len());
+                    return Poll::Ready(Ok(Some(Frame::data(data))));
+                }
+                Some(Err(error)) => return Poll::Ready(end_on_no_error(error)),
+                None => self.next = Http2BodyState::Trailers,
+            }
+        }
+        if self.next == Http2BodyState::Nothing {
+            return Poll::Ready(Ok(None));
+        }
+        let trailers = ready!(self.stream.poll_trailers(cx));
+        Poll::Ready(trailers.map(|trailers| trailers.map(Frame::trailers)).or_else(end_on_no_error))
+    }
+}
+
+/// The end, if it is what follows a whole response whose request need not go on (RFC 9113 section 8.1).
+fn end_on_no_error(error: h2::Error) -> Result<Option<Frame<Bytes>>, h2::Error> {
+    if error.is_reset() && error.reason() == Some(Reason::NO_ERROR) { Ok(None) } else { Err(error) }
+}
+
+impl Body for Http2Body {
+    type Data = Bytes;
+    type Error = h2::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
+        let frame = ready!(self.poll(cx));
+        if !matches!(&frame, Ok(Some(frame)) if frame.is_data()) {
+            self.next = Http2BodyState::Nothing;
+        }
+        Poll::Ready(frame.transpose())
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.next == Http2BodyState::Nothing || self.stream.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self.length {
+            _ if self.is_end_stream() => SizeHint::with_exact(0),
+            Some(length) => SizeHint::with_exact(length),
+            None => SizeHint::default(),
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Sending a body over HTTP/2, as fast as the other end takes it.
+
+use bytes::Bytes;
+use h2::SendStream;
+use http_body_util::BodyExt;
+use hyper::body::Body;
+use std::future::poll_fn;
+use std::task::{Poll, ready};
+
+/// Why a body was not sent to its end.
+#[derive(Debug)]
+pub(super) enum Http2WriteError<E> {
+    /// The other end reset the stream, or the connection ended.
+    Stream,
+    /// The body ended in an error.
+    Body(E),
+}
+
+/// A body on its way.
+#[derive(Debug)]
+pub(super) struct Http2Writer<B> {
+    pub(super) body: B,
+    pub(super) stream: SendStream<Bytes>,
+    /// What was taken of the body and waits for room, and whether it is the last of it.
+    next: Option<(Bytes, bool)>,
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Http2Writer<B> {
+    /// Sends `body` on `stream`.
+    pub(super) fn new(body: B, stream: SendStream<Bytes>) -> Self {
+        Self { body, stream, next: None }
+    }
+
+    /// Sends the rest. Cancel safe.
+    pub(super) async fn finish(&mut self) -> Result<(), Http2WriteError<B::Error>> {
+        loop {
+            if self.next.is_some() {
+                self.wait_for_capacity().await?;
+            }
+            if let Some((data, last)) = self.next.take() {
+                self.stream.send_data(data, last).map_err(|_| Http2WriteError::Stream)?;
+                if last {
+                    return Ok(());
+                }
+            }
+            let reset = poll_fn(|cx| self.stream.poll_reset(cx));
+            let frame = tokio::select! {
+                biased;
+                _ = reset => return Err(Http2WriteError::Stream),
+                frame = self.body.frame() => frame,
+            };
+            let Some(frame) = frame.transpose().map_err(Http2WriteError::Body)? else {
+                return self.stream.send_data(Bytes::new(), true).map_err(|_| Http2WriteError::Stream);
+            };
+            match frame.into_data() {
+                Ok(data) => self.next = Some((data, self.body.is_end_stream())),
+                Err(frame) => {
+                    if let Ok(trailers) = frame.into_trailers() {
+                        return self.stream.send_trailers(trailers).map_err(|_| Http2WriteError::Stream);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Waits until the other end takes some of what is next. All of it is handed over then: `h2` keeps the rest until there is room.
+    async fn wait_for_capacity(&mut self) -> Result<(), Http2WriteError<B::Error>> {
+        if self.next.as_ref().is_none_or(|(data, _)| data.is_empty()) {
+            return Ok(());
+        }
+        self.stream.reserve_capacity(1);
+        poll_fn(|cx| {
+            if self.stream.poll_reset(cx).is_ready() {
+                return Poll::Ready(Err(Http2WriteError::Stream));
+            }
+            while self.stream.capacity() == 0 {
+                if !matches!(ready!(self.stream.poll_capacity(cx)), Some(Ok(_))) {
+                    return Poll::Ready(Err(Http2WriteError::Stream));
+                }
+            }
+            Poll::Ready(Ok(()))
+        })
+        .await
+    }
+}

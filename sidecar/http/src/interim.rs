@@ -1,0 +1,166 @@
+//! Answers that come before the last one, with a status from 100 to 199 (RFC 9110 section 15.2): what an application says of them, and how a
+//! client of HTTP/1.1 gets them.
+
+use crate::head::ResponseHead;
+use crate::headers::{sanitize_from_app, sanitize_from_peer};
+use crate::stream_writer::frame;
+use bytes::Bytes;
+use http::header::{CONTENT_LENGTH, EXPECT};
+use http::{HeaderMap, Response, StatusCode};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::Notify;
+
+/// How many of them may come before the last answer. A caller's sidecar that gets more takes that for a breach of the protocol.
+pub const MAX_INTERIM: usize = 15;
+/// How many bytes all of them may take, as frames: as many as one head.
+const MAX_BYTES: usize = 64 << 10;
+
+#[derive(Debug, Default)]
+struct InterimQueue {
+    /// Those that nobody took.
+    frames: Vec<Bytes>,
+    /// How many there were, and their bytes.
+    count: usize,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct SharedInterimQueue {
+    queue: Mutex<InterimQueue>,
+    wake: Notify,
+}
+
+/// What an application says before it answers one request. What is too much is left out: nobody may count on it. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct InterimResponses {
+    shared: Arc<SharedInterimQueue>,
+    /// The caller waits with the body until it is told to go on.
+    expects_continue: bool,
+}
+
+impl InterimResponses {
+    /// Those to a request with `fields`.
+    pub fn for_request(headers: &HeaderMap) -> Self {
+        Self { shared: Arc::default(), expects_continue: headers.contains_key(EXPECT) }
+    }
+
+    /// Hears one.
+    pub(crate) fn push(&self, status: StatusCode, headers: &HeaderMap) {
+        if status == StatusCode::CONTINUE && !self.expects_continue {
+            return;
+        }
+        let Some(Ok(frame)) = ResponseHead::interim(status, headers).map(|head| frame(&head)) else { return };
+        let mut queue = self.lock();
+        let bytes = queue.bytes + frame.len();
+        if queue.count < MAX_INTERIM && bytes <= MAX_BYTES {
+            (queue.count, queue.bytes) = (queue.count + 1, bytes);
+            queue.frames.push(frame);
+            drop(queue);
+            self.shared.wake.notify_one();
+        }
+    }
+
+    /// Those that came since they were last taken, as frames.
+    pub fn take(&self) -> Vec<Bytes> {
+        std::mem::take(&mut self.lock().frames)
+    }
+
+    /// Waits until there may be some to [take](Self::take). One waiter at a time.
+    pub async fn wait(&self) {
+        self.shared.wake.notified().await;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, InterimQueue> {
+        self.shared.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ResponseHead {
+    /// That of an answer before the last one.
+    fn interim(status: StatusCode, headers: &HeaderMap) -> Option<Self> {
+        let mut head = Self::new(status, headers.clone(), false);
+        if !head.is_interim() {
+            return None;
+        }
+        sanitize_from_app(&mut head.headers);
+        head.headers.remove(CONTENT_LENGTH);
+        Some(head)
+    }
+
+    /// What a client of HTTP/2 is told of it, if it [is early](Self::is_early).
+    pub(crate) fn into_interim(mut self) -> Response<()> {
+        sanitize_from_peer(&mut self.headers);
+        self.headers.remove(CONTENT_LENGTH);
+        let mut response = Response::new(());
+        (*response.status_mut(), *response.headers_mut()) = (self.status, self.headers);
+        response
+    }
+
+    /// What a client of HTTP/1.1 is told of it, if it [is early](Self::is_early).
+    pub fn into_interim_http1(mut self) -> Vec<u8> {
+        // the mesh says nothing in such an answer, so that what has its names is not its own
+        sanitize_from_peer(&mut self.headers);
+        self.headers.remove(CONTENT_LENGTH);
+        let reason = self.status.canonical_reason().unwrap_or_default();
+        let mut text = format!("HTTP/1.1 {} {reason}\r\n", self.status.as_str()).into_bytes();
+        for (name, value) in &self.headers {
+            for part in [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"] {
+                text.extend_from_slice(part);
+            }
+        }
+        text.extend_from_slice(b"\r\n");
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::frame::HEADER;
+    use crate::head::HeadCodec;
+
+    fn headers(list: &[(&'static str, &str)]) -> HeaderMap {
+        let pair = |(name, value): &(&'static str, &str)| {
+            (http::HeaderName::from_static(name), value.parse().unwrap())
+        };
+        list.iter().map(pair).collect()
+    }
+
+    #[test]
+    fn early_answers_are_told_without_what_is_the_meshs_or_a_connections() {
+        let interim = InterimResponses::default();
+        let link = ("link", "</style.css>; rel=preload");
+        let said = headers(&[link, ("content-length", "5"), ("connection", "x-hop"), ("x-hop", "1")]);
+        // nobody waits for this one
+        interim.push(StatusCode::CONTINUE, &said);
+        interim.push(StatusCode::SWITCHING_PROTOCOLS, &said);
+        interim.push(StatusCode::EARLY_HINTS, &said);
+        let frames = interim.take();
+        assert_eq!((frames.len(), interim.take().len()), (1, 0));
+        let head = ResponseHead::read(frames[0].slice(HEADER..)).unwrap();
+        assert!(head.is_interim());
+        assert_eq!(head.headers, headers(&[link]));
+        let text = "HTTP/1.1 103 Early Hints\r\nlink: </style.css>; rel=preload\r\n\r\n";
+        assert_eq!(head.into_interim_http1(), text.as_bytes());
+        // a peer need not be as careful
+        let said = headers(&[("causeway-reason", "denied"), ("transfer-encoding", "chunked"), ("x-a", "b")]);
+        let head = ResponseHead::new(StatusCode::PROCESSING, said, false);
+        assert_eq!(head.into_interim_http1(), b"HTTP/1.1 102 Processing\r\nx-a: b\r\n\r\n");
+    }
+
+    #[test]
+    fn early_answers_are_bounded() {
+        let interim = InterimResponses::default();
+        let long = "x".repeat(MAX_BYTES / 4);
+        let mut all = Vec::new();
+        for _ in 0..10 {
+            interim.push(StatusCode::EARLY_HINTS, &headers(&[("link", &long)]));
+            all.extend(interim.take());
+        }
+        assert_eq!(all.len(), 3);
+        for _ in 0..100 {
+            interim.push(StatusCode::PROCESSING, &HeaderMap::new());
+        }
+        assert_eq!(all.len() + interim.take().len(), MAX_INTERIM);
+    }
+}

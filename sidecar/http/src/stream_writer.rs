@@ -1,0 +1,239 @@
+//! What is said on this side's half of a stream.
+
+use crate::frame::{HEADER, HttpFrameKind, header};
+use crate::head::{HeadCodec, HeadError, write_trailers};
+use bytes::{Bytes, BytesMut};
+use causeway_transport::{SendStream, VarInt, WriteError, close_reason};
+use causeway_wire::CloseCode;
+use http::HeaderMap;
+use http_body_util::BodyExt;
+use hyper::body::{Body, Frame};
+
+/// The most bytes of a body that one frame gets.
+const MAX_DATA_FRAME: usize = 1 << 20;
+
+/// `head` as a frame.
+///
+/// # Errors
+/// It is too large.
+pub fn frame<H: HeadCodec>(head: &H) -> Result<Bytes, HeadError> {
+    encode_frame(HttpFrameKind::Head, |out| head.write(out))
+}
+
+/// `fields` as a frame.
+///
+/// # Errors
+/// They are too large.
+pub(crate) fn trailers(headers: &HeaderMap) -> Result<Bytes, HeadError> {
+    encode_frame(HttpFrameKind::Trailers, |out| write_trailers(out, headers))
+}
+
+fn encode_frame(
+    kind: HttpFrameKind,
+    write: impl FnOnce(&mut BytesMut) -> Result<(), HeadError>,
+) -> Result<Bytes, HeadError> {
+    let mut out = BytesMut::with_capacity(512);
+    out.extend_from_slice(&[0; HEADER]);
+    write(&mut out)?;
+    let header =
+        header(kind, out.len() - HEADER).map_err(|_| HeadError("its fields take more than 64 KiB"))?;
+    out[..HEADER].copy_from_slice(&header);
+    Ok(out.freeze())
+}
+
+/// The frame by which a message ends that the application reset with `code` of HTTP/2.
+pub fn encode_reset(code: u32) -> Vec<Bytes> {
+    let header = header(HttpFrameKind::Reset, size_of::<u32>());
+    header.into_iter().map(|header| [&header[..], &code.to_be_bytes()].concat().into()).collect()
+}
+
+/// Some of a body as frames, each in two parts.
+pub fn data(mut data: Bytes) -> Vec<Bytes> {
+    let mut parts = Vec::with_capacity(2);
+    while !data.is_empty() {
+        let part = data.split_to(data.len().min(MAX_DATA_FRAME));
+        if let Ok(header) = header(HttpFrameKind::Data, part.len()) {
+            parts.extend([Bytes::copy_from_slice(&header), part]);
+        }
+    }
+    parts
+}
+
+/// What a frame of a body is on the stream, and how many bytes of the body it has.
+///
+/// # Errors
+/// The trailers are too large.
+pub fn part(frame: Frame<Bytes>) -> Result<(Vec<Bytes>, usize), HeadError> {
+    match frame.into_data() {
+        Ok(bytes) => {
+            let count = bytes.len();
+            Ok((data(bytes), count))
+        }
+        Err(frame) => match frame.trailers_ref() {
+            Some(headers) => Ok((vec![trailers(headers)?], 0)),
+            None => Ok((Vec::new(), 0)),
+        },
+    }
+}
+
+/// Why something could not be said.
+#[derive(Debug, thiserror::Error)]
+pub enum MessageWriteError<E> {
+    /// The peer does not listen any more.
+    #[error("the peer stopped reading")]
+    Stopped(u64),
+    /// The connection is gone.
+    #[error("the connection is gone: {0}")]
+    ConnectionLost(&'static str),
+    /// The body ended in an error.
+    #[error("the application's message was cut short")]
+    Body(E),
+    /// It is too large.
+    #[error(transparent)]
+    Head(#[from] HeadError),
+}
+
+impl<E> MessageWriteError<E> {
+    /// The stable word for logs and metrics.
+    pub fn reason(&self) -> &'static str {
+        match self {
+            Self::Stopped(code) => CloseCode::from_code(*code).map_or("stream-reset", CloseCode::reason),
+            Self::ConnectionLost(reason) => reason,
+            Self::Body(_) => CloseCode::TcpReset.reason(),
+            Self::Head(_) => CloseCode::ProtocolViolation.reason(),
+        }
+    }
+}
+
+impl<E> From<WriteError> for MessageWriteError<E> {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::Stopped(code) => Self::Stopped(code.into_inner()),
+            WriteError::ConnectionLost(error) => Self::ConnectionLost(close_reason(&error)),
+            _ => Self::ConnectionLost("stream-closed"),
+        }
+    }
+}
+
+/// This side's half of a stream. Unless it is [finished](Speaker::finish), dropping it resets it: quinn would finish it, and the peer
+/// would take what it got so far for all.
+#[derive(Debug)]
+pub struct MessageWriter {
+    send: SendStream,
+    ended: bool,
+}
+
+impl MessageWriter {
+    /// Speaks on `send`.
+    pub fn new(send: SendStream) -> Self {
+        Self { send, ended: false }
+    }
+
+    /// Says `parts`, as far as there is room, and takes them out. Cancel safe.
+    ///
+    /// # Errors
+    /// The peer does not listen.
+    pub async fn write_some(&mut self, parts: &mut Vec<Bytes>) -> Result<(), WriteError> {
+        let written = self.send.write_chunks(parts).await?;
+        parts.drain(..written.chunks);
+        Ok(())
+    }
+
+    /// Says all of `parts`.
+    ///
+    /// # Errors
+    /// The peer does not listen.
+    pub async fn write_all(&mut self, mut parts: Vec<Bytes>) -> Result<(), WriteError> {
+        if parts.is_empty() { Ok(()) } else { self.send.write_all_chunks(&mut parts).await }
+    }
+
+    /// Says `before`, what is left of `body`, and that this was all. `told` is told of each bytes of the body, once they are said.
+    ///
+    /// # Errors
+    /// The peer does not listen, or the body is cut short; the stream is to be [given up](Self::abort) then.
+    pub async fn write_body<B: Body<Data = Bytes> + Unpin>(
+        &mut self,
+        mut pending: Vec<Bytes>,
+        write_body: &mut B,
+        told: impl Fn(usize),
+    ) -> Result<(), MessageWriteError<B::Error>> {
+        while !write_body.is_end_stream() {
+            let Some(frame) = self.next_frame(&mut pending, write_body).await? else { break };
+            let (parts, count) = part(frame.map_err(MessageWriteError::Body)?)?;
+            pending.extend(parts);
+            self.write_all(std::mem::take(&mut pending)).await?;
+            told(count);
+        }
+        self.write_all(pending).await?;
+        self.finish();
+        Ok(())
+    }
+
+    /// The next frame of `body`; what was to be said `before` it is said at once if the frame lets wait.
+    async fn next_frame<B: Body<Data = Bytes> + Unpin>(
+        &mut self,
+        pending: &mut Vec<Bytes>,
+        write_body: &mut B,
+    ) -> Result<Option<Result<Frame<Bytes>, B::Error>>, MessageWriteError<B::Error>> {
+        let mut frame = write_body.frame();
+        loop {
+            tokio::select! {
+                biased;
+                frame = &mut frame => return Ok(frame),
+                written = self.send.write_chunks(pending), if !pending.is_empty() => {
+                    let written = written?;
+                    pending.drain(..written.chunks);
+                }
+            }
+        }
+    }
+
+    /// Resolves when the peer does not listen any more, or is gone; never if it has heard all.
+    pub fn peer_stopped(&self) -> impl Future<Output = ()> + Send + use<> {
+        let stopped = self.send.stopped();
+        async move {
+            if let Ok(None) = stopped.await {
+                std::future::pending().await
+            }
+        }
+    }
+
+    /// Says that this was all.
+    pub fn finish(&mut self) {
+        // it fails only if that was said already, or the peer stopped reading
+        let _ = self.send.finish();
+        self.ended = true;
+    }
+
+    /// Waits until the peer has all that was said. Without this the end of a connection could overtake the last bytes.
+    pub async fn wait_for_ack(self) {
+        // an error means that the connection is gone, and nothing is left to wait for
+        let _ = self.send.stopped().await;
+    }
+
+    /// Gives the stream up.
+    pub fn abort(&mut self, code: CloseCode) {
+        let _ = self.send.reset(VarInt::from_u32(code.code()));
+        self.ended = true;
+    }
+}
+
+impl Drop for MessageWriter {
+    fn drop(&mut self) {
+        if !self.ended {
+            self.abort(CloseCode::TcpReset);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_bodies_are_said_in_parts() {
+        let parts = data(vec![7; MAX_DATA_FRAME + 5].into());
+        assert_eq!(parts.iter().map(Bytes::len).collect::<Vec<_>>(), [4, MAX_DATA_FRAME, 4, 5]);
+        assert_eq!(parts[2], [2, 0, 0, 5][..]);
+    }
+}

@@ -1,0 +1,520 @@
+//! The access log: one line for each connection that was carried or refused, and the counts that go with it.
+//!
+//! Owns what the line says and that it is written exactly once, when its record is dropped. Lines have the target
+//! `access`, so that a filter can keep or drop them.
+
+use crate::load_balancing::EndpointPick;
+use crate::metrics::{DirectionMetrics, PairMetrics, SidecarMetrics};
+use crate::peer::PeerConnection;
+use crate::relay::RelayEnd;
+use causeway_http::{HttpRefusal, RefusingHop, RequestHead};
+use causeway_model::{ClusterId, DryRunRefusal, Protocol, ServiceName, SpiffeId, WorkloadId};
+use causeway_policy::AccessOutcome;
+use causeway_runtime::DrainGuard;
+use causeway_wire::CloseCode;
+use http::header::HOST;
+use http::uri::{Authority, PathAndQuery};
+use http::{Method, Request, StatusCode};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::sleep;
+
+/// Into how many looks the time is parted that nothing may be carried: a connection ends at most so much later.
+const IDLE_CHECKS: u32 = 8;
+
+/// Which way a connection goes, seen from the workload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum TrafficDirection {
+    /// The workload called.
+    Outbound,
+    /// The workload was called.
+    Inbound,
+}
+
+impl TrafficDirection {
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Outbound => "outbound",
+            Self::Inbound => "inbound",
+        }
+    }
+}
+
+/// Counts the bytes of one connection, and of its direction.
+#[derive(Debug)]
+pub(crate) struct ByteMeter {
+    to_mesh: AtomicU64,
+    from_mesh: AtomicU64,
+    totals: Arc<DirectionMetrics>,
+    /// Those of its source and destination, once it is carried.
+    pair: Option<Arc<PairMetrics>>,
+    /// The endpoint that was chosen last, outbound.
+    pick: Option<EndpointPick>,
+}
+
+impl ByteMeter {
+    fn new(totals: Arc<DirectionMetrics>) -> Self {
+        Self { to_mesh: AtomicU64::new(0), from_mesh: AtomicU64::new(0), totals, pair: None, pick: None }
+    }
+
+    /// Bytes so far: into the mesh, and out of it.
+    pub(crate) fn bytes(&self) -> (u64, u64) {
+        (self.to_mesh.load(Relaxed), self.from_mesh.load(Relaxed))
+    }
+
+    /// Resolves when nothing was counted for `limit`, or up to an eighth of that later; never if it is zero.
+    pub(crate) async fn idle(&self, limit: Duration) {
+        wait_unchanged(limit, || self.bytes()).await;
+    }
+
+    /// Bytes of the application went into the mesh.
+    pub(crate) fn add_to_mesh(&self, count: usize) {
+        let before = self.to_mesh.fetch_add(count as u64, Relaxed);
+        if let Some(pick) = &self.pick {
+            if before == 0 && count > 0 {
+                pick.first_byte_sent();
+            }
+            pick.record_progress(before, before + count as u64);
+        }
+        self.totals.bytes_to_mesh.inc_by(count as u64);
+        if let Some(pair) = &self.pair {
+            pair.to_mesh.inc_by(count as u64);
+        }
+    }
+
+    /// Bytes came out of the mesh and went to the application.
+    pub(crate) fn add_from_mesh(&self, count: usize) {
+        let before = self.from_mesh.fetch_add(count as u64, Relaxed);
+        if let Some(pick) = &self.pick {
+            if before == 0 && count > 0 {
+                pick.record_response();
+            }
+            pick.record_progress(before, before + count as u64);
+        }
+        self.totals.bytes_from_mesh.inc_by(count as u64);
+        if let Some(pair) = &self.pair {
+            pair.from_mesh.inc_by(count as u64);
+        }
+    }
+
+    /// The peer has said all that it has, and the application has not.
+    pub(crate) fn peer_finished_first(&self) {
+        if let Some(pick) = &self.pick {
+            pick.peer_finished_first();
+        }
+    }
+}
+
+/// Resolves when `count` was the same for `limit`, or up to an eighth of that longer; never if that is zero.
+pub(crate) async fn wait_unchanged<T: PartialEq>(limit: Duration, count: impl Fn() -> T) {
+    if limit.is_zero() {
+        return std::future::pending().await;
+    }
+    let (mut before, mut checks) = (count(), 0);
+    while checks < IDLE_CHECKS {
+        sleep(limit / IDLE_CHECKS).await;
+        let now = count();
+        checks = if now == before { checks + 1 } else { 0 };
+        before = now;
+    }
+}
+
+/// What a record is of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LogEntryKind {
+    Connection,
+    /// A connection on which requests come.
+    HttpConnection,
+    Request,
+}
+
+impl LogEntryKind {
+    /// Those that were begun, and those that are open.
+    fn counters(self, all: &DirectionMetrics) -> (&Counter, &Gauge) {
+        match self {
+            Self::Connection | Self::HttpConnection => (&all.connections, &all.open),
+            Self::Request => (&all.requests, &all.requests_open),
+        }
+    }
+}
+
+/// What is told of a request.
+#[derive(Clone, Debug)]
+pub(crate) struct HttpLogFields {
+    method: Method,
+    host: Option<String>,
+    /// Without the query, which may have secrets in it.
+    path: String,
+    status: Option<StatusCode>,
+    /// Which hop answered, if it was the mesh.
+    hop: Option<RefusingHop>,
+}
+
+impl HttpLogFields {
+    /// Those of a request as the application sent it.
+    pub(crate) fn from_request<B>(request: &Request<B>) -> Self {
+        let host = request.uri().authority().map(Authority::as_str);
+        let host = host.or_else(|| request.headers().get(HOST)?.to_str().ok()).map(str::to_owned);
+        let path = request.uri().path().to_owned();
+        Self { method: request.method().clone(), host, path, status: None, hop: None }
+    }
+
+    /// Those of a request as a peer says it.
+    pub(crate) fn from_head(head: &RequestHead) -> Self {
+        let host = head.authority.as_ref().map(ToString::to_string);
+        let path = head.path.as_ref().map_or("", PathAndQuery::path).to_owned();
+        Self { method: head.method.clone(), host, path, status: None, hop: None }
+    }
+}
+
+/// One connection of an application, from when it is accepted until it ends. Dropping it writes its line.
+#[derive(Debug)]
+pub(crate) struct AccessLogEntry {
+    direction: TrafficDirection,
+    started: Instant,
+    metrics: SidecarMetrics,
+    /// Its bytes.
+    pub(crate) meter: ByteMeter,
+    /// Who calls.
+    pub(crate) src: Option<SpiffeId>,
+    /// Where the caller's TCP connection comes from, outbound.
+    pub(crate) src_addr: Option<SocketAddr>,
+    /// The instance that calls, inbound.
+    pub(crate) src_instance: Option<(ClusterId, WorkloadId)>,
+    /// Which service is called, and on which port.
+    pub(crate) service: Option<(ServiceName, u16)>,
+    /// Whether the workload serves it, inbound.
+    pub(crate) is_served: bool,
+    /// The instance that is called, outbound.
+    pub(crate) dst: Option<(ClusterId, WorkloadId)>,
+    /// Who answers.
+    pub(crate) dst_identity: Option<SpiffeId>,
+    /// Where the application connected to, where that was captured.
+    pub(crate) dst_addr: Option<SocketAddr>,
+    /// What is spoken, as far as it is declared.
+    pub(crate) protocol: Protocol,
+    /// What is known of a request, if it is one.
+    pub(crate) http: Option<HttpLogFields>,
+    /// The rule of its service's routes that it has.
+    pub(crate) rule: Option<String>,
+    /// What it counts as.
+    kind: LogEntryKind,
+    /// The datagrams of a flow: into the mesh, out of it, and dropped.
+    pub(crate) datagrams: Option<[u64; 3]>,
+    /// How many endpoints were tried, outbound.
+    pub(crate) attempts: u32,
+    /// How long it took until it was accepted.
+    connect_time: Option<Duration>,
+    /// How it ended.
+    reason: &'static str,
+    /// What an operator should know about the end; empty when there is nothing.
+    detail: String,
+    /// How access policies in dry-run mode would refuse it; empty when they would not.
+    dry_run: String,
+    /// The descriptor that it takes of those that connections may.
+    pub(crate) descriptor: Option<OwnedSemaphorePermit>,
+    _drain_guard: DrainGuard,
+}
+
+impl AccessLogEntry {
+    /// A connection that begins now. Until it is told how it ended, it was cut short.
+    pub(crate) fn for_connection(
+        direction: TrafficDirection,
+        metrics: &SidecarMetrics,
+        drain_guard: DrainGuard,
+    ) -> Self {
+        Self::new(LogEntryKind::Connection, direction, metrics, drain_guard)
+    }
+
+    /// A request that begins now.
+    pub(crate) fn for_request(
+        direction: TrafficDirection,
+        metrics: &SidecarMetrics,
+        drain_guard: DrainGuard,
+    ) -> Self {
+        Self::new(LogEntryKind::Request, direction, metrics, drain_guard)
+    }
+
+    /// The same request, for another endpoint at the same time.
+    pub(crate) fn for_hedge(&self, drain_guard: DrainGuard) -> Self {
+        let mut other = Self::new(self.kind, self.direction, &self.metrics, drain_guard);
+        (other.started, other.src, other.src_addr) = (self.started, self.src.clone(), self.src_addr);
+        (other.service, other.dst_addr) = (self.service.clone(), self.dst_addr);
+        (other.http, other.rule) = (self.http.clone(), self.rule.clone());
+        other
+    }
+
+    fn new(
+        kind: LogEntryKind,
+        direction: TrafficDirection,
+        metrics: &SidecarMetrics,
+        drain_guard: DrainGuard,
+    ) -> Self {
+        let all = metrics.direction(direction);
+        let (begun, open) = kind.counters(&all);
+        begun.inc();
+        open.inc();
+        Self {
+            http: None,
+            rule: None,
+            kind,
+            direction,
+            started: Instant::now(),
+            metrics: metrics.clone(),
+            meter: ByteMeter::new(all),
+            src: None,
+            src_addr: None,
+            src_instance: None,
+            service: None,
+            is_served: false,
+            dst: None,
+            dst_identity: None,
+            dst_addr: None,
+            protocol: Protocol::default(),
+            datagrams: None,
+            attempts: 0,
+            connect_time: None,
+            reason: "cut-short",
+            detail: String::new(),
+            dry_run: String::new(),
+            descriptor: None,
+            _drain_guard: drain_guard,
+        }
+    }
+
+    /// It was accepted: from now on it is carried, and counts for its source and destination.
+    pub(crate) fn mark_connected(&mut self) {
+        self.mark_accepted();
+        self.start_pair_metrics();
+    }
+
+    /// How long ago it began.
+    pub(crate) fn age(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// It was accepted, and may still turn out to be one on which requests come.
+    pub(crate) fn mark_accepted(&mut self) {
+        self.connect_time = Some(self.started.elapsed());
+    }
+
+    /// Begins to count it for its source and destination.
+    pub(crate) fn start_pair_metrics(&mut self) {
+        // what a caller makes up is no destination
+        let unknown = match self.direction {
+            TrafficDirection::Inbound => !self.is_served,
+            TrafficDirection::Outbound => {
+                self.connect_time.is_none() && self.reason == CloseCode::ServiceUnknown.reason()
+            }
+        };
+        let destination = self.service.as_ref().map(|(service, _)| service).filter(|_| !unknown);
+        let pairs = self.metrics.pairs(self.kind == LogEntryKind::Request);
+        let pair = pairs.get(self.direction, self.src.as_ref(), destination);
+        pair.record_start(self.meter.bytes(), self.connect_time);
+        self.meter.pair = Some(pair);
+    }
+
+    /// Another endpoint was chosen: what was before has ended.
+    pub(crate) fn set_pick(&mut self, pick: EndpointPick) {
+        // the old one is told first
+        self.meter.pick = None;
+        self.meter.pick = Some(pick);
+    }
+
+    /// The endpoint that was chosen last.
+    pub(crate) fn pick(&self) -> Option<&EndpointPick> {
+        self.meter.pick.as_ref()
+    }
+
+    /// How it ended.
+    pub(crate) fn set_reason(&mut self, reason: &'static str) {
+        self.reason = reason;
+    }
+
+    /// How its relay over a connection to `peer` ended. Where this side ended that connection, it knows why.
+    pub(crate) fn record_relay_end(&mut self, end: RelayEnd, peer: &PeerConnection) {
+        if let Some(pick) = self.pick() {
+            pick.record_end(end, self.meter.bytes());
+        }
+        match (end, peer.local_close()) {
+            (RelayEnd::Connection(_), Some(ending)) => {
+                self.record_failure(ending.code.reason(), &ending.text)
+            }
+            _ => self.set_reason(end.reason()),
+        }
+    }
+
+    /// It is a connection on which requests come, each of which has a line and counts of its own.
+    pub(crate) fn mark_http_connection(&mut self) {
+        self.connect_time = Some(self.started.elapsed());
+        // an endpoint may have been chosen for the connection before its first request came
+        self.meter.pick = None;
+        self.kind = LogEntryKind::HttpConnection;
+        self.set_reason(CloseCode::Done.reason());
+    }
+
+    /// The last thing that came on a connection of requests was none that can be read: the connection gets a line that says so.
+    pub(crate) fn record_bad_request(&mut self, refusal: &HttpRefusal) {
+        self.kind = LogEntryKind::Connection;
+        self.record_failure(refusal.reason, &refusal.text);
+    }
+
+    /// It is a request after all.
+    pub(crate) fn convert_to_request(&mut self) {
+        for (kind, step) in [(self.kind, -1), (LogEntryKind::Request, 1)] {
+            kind.counters(&self.meter.totals).1.inc_by(step);
+        }
+        self.kind = LogEntryKind::Request;
+        self.meter.totals.requests.inc();
+    }
+
+    /// The endpoint answered the request with `status`.
+    pub(crate) fn record_response(&mut self, status: StatusCode) {
+        self.set_status(status);
+        if let Some(pick) = self.pick() {
+            pick.record_response();
+        }
+    }
+
+    /// The request was answered with `status`.
+    pub(crate) fn set_status(&mut self, status: StatusCode) {
+        if let Some(http) = &mut self.http {
+            http.status = Some(status);
+        }
+    }
+
+    /// The mesh answers the request itself.
+    pub(crate) fn record_refusal(&mut self, refusal: &HttpRefusal, hop: RefusingHop) {
+        self.set_status(refusal.status());
+        if let Some(http) = &mut self.http {
+            http.hop = Some(hop);
+        }
+        self.record_failure(refusal.reason, &refusal.text);
+    }
+
+    /// Access policies in dry-run mode would refuse it.
+    pub(crate) fn record_dry_run_refusal(&mut self, ruling: &AccessOutcome) {
+        self.dry_run = ruling.to_string();
+        self.metrics.dry_run_refusals.inc();
+        let (Some(caller), Some((service, port))) = (&self.src, &self.service) else { return };
+        let last = match &self.http {
+            Some(http) => format!("{} {}", http.method, http.path),
+            None if self.protocol == Protocol::Udp => format!("port {port}/udp"),
+            None => format!("port {port}"),
+        };
+        let rule =
+            ruling.rule().map(|rule| (rule.policy.clone(), u16::try_from(rule.index).unwrap_or(u16::MAX)));
+        let (service, caller) = (service.clone(), caller.clone());
+        self.metrics.dry_runs.add(DryRunRefusal { service, rule, caller, count: 1, ago_ms: 0, last });
+    }
+
+    /// Why it was not carried.
+    pub(crate) fn record_failure(&mut self, reason: &'static str, detail: &impl ToString) {
+        self.reason = reason;
+        self.detail = detail.to_string();
+    }
+}
+
+impl Drop for AccessLogEntry {
+    fn drop(&mut self) {
+        self.kind.counters(&self.meter.totals).1.dec();
+        if self.kind == LogEntryKind::HttpConnection {
+            return;
+        }
+        if self.kind == LogEntryKind::Connection {
+            self.metrics.record_outcome(self.direction, self.reason);
+        }
+        if self.meter.pair.is_none() {
+            self.start_pair_metrics();
+        }
+        if let Some(pair) = &self.meter.pair {
+            pair.record_end(self.reason, self.started.elapsed());
+        }
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let instance = |of: &Option<(ClusterId, WorkloadId)>| of.map(|(_, instance)| instance.to_string());
+        let cluster = |of: &Option<(ClusterId, WorkloadId)>| of.map(|(cluster, _)| cluster.get());
+        let cluster_name = |of: &Option<SpiffeId>| {
+            let name = self.metrics.cluster_names.get(of.as_ref()?.trust_domain());
+            name.map(|name| name.to_string())
+        };
+        tracing::info!(
+            target: "access",
+            direction = self.direction.as_str(),
+            src.identity = self.src.as_ref().map(tracing::field::display),
+            src.addr = self.src_addr.map(canonical).map(tracing::field::display),
+            src.cluster = cluster(&self.src_instance),
+            src.cluster_name = cluster_name(&self.src),
+            src.endpoint = instance(&self.src_instance),
+            dst.service = self.service.as_ref().map(|(service, _)| tracing::field::display(service)),
+            dst.port = self.service.as_ref().map(|(_, port)| *port),
+            dst.addr = self.dst_addr.map(canonical).map(tracing::field::display),
+            dst.identity = self.dst_identity.as_ref().map(tracing::field::display),
+            dst.cluster = cluster(&self.dst),
+            dst.cluster_name = cluster_name(&self.dst_identity),
+            dst.endpoint = instance(&self.dst),
+            protocol = %self.protocol,
+            http.method = self.http.as_ref().map(|http| http.method.as_str()),
+            http.host = self.http.as_ref().and_then(|http| http.host.as_deref()),
+            http.path = self.http.as_ref().map(|http| http.path.as_str()),
+            http.status = self.http.as_ref().and_then(|http| http.status).map(|status| status.as_u16()),
+            route = self.rule.as_deref(),
+            hop = self.http.as_ref().and_then(|http| http.hop).map(RefusingHop::as_str),
+            attempts = (self.attempts > 0).then_some(self.attempts),
+            connect_ms = self.connect_time.map(millis),
+            bytes.to_mesh = self.meter.to_mesh.load(Relaxed),
+            bytes.from_mesh = self.meter.from_mesh.load(Relaxed),
+            datagrams.to_mesh = self.datagrams.map(|[to_mesh, _, _]| to_mesh),
+            datagrams.from_mesh = self.datagrams.map(|[_, from_mesh, _]| from_mesh),
+            datagrams.dropped = self.datagrams.map(|[_, _, dropped]| dropped),
+            duration_ms = millis(self.started.elapsed()),
+            reason = self.reason,
+            detail = (!self.detail.is_empty()).then_some(self.detail.as_str()),
+            dry_run = (!self.dry_run.is_empty()).then_some(self.dry_run.as_str()),
+        );
+    }
+}
+
+/// The address that people write: an IPv4 address that arrived on an IPv6 socket is an IPv4 address.
+fn canonical(addr: SocketAddr) -> SocketAddr {
+    SocketAddr::new(addr.ip().to_canonical(), addr.port())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use causeway_runtime::{Drain, Metrics};
+
+    #[test]
+    fn addresses_are_logged_as_people_write_them() {
+        for (addr, written) in [
+            ("[::ffff:10.0.0.1]:80", "10.0.0.1:80"),
+            ("10.0.0.1:80", "10.0.0.1:80"),
+            ("[fd00::1]:80", "[fd00::1]:80"),
+        ] {
+            assert_eq!(canonical(addr.parse().unwrap()).to_string(), written);
+        }
+    }
+
+    #[test]
+    fn names_that_a_caller_makes_up_are_no_destinations() {
+        let (metrics, all, (_trigger, drain)) = (SidecarMetrics::default(), Metrics::new(), Drain::new());
+        all.registry(|registry| metrics.register(registry));
+        let call = |name: &str, serves| {
+            let mut access =
+                AccessLogEntry::for_connection(TrafficDirection::Inbound, &metrics, drain.guard());
+            access.src = Some("spiffe://phx.mesh/ns/shop/sa/web".parse().unwrap());
+            access.service = Some((name.parse().unwrap(), 80));
+            access.is_served = serves;
+            access.record_failure(CloseCode::NotExported.reason(), &"");
+        };
+        (0..1000).for_each(|n| call(&format!("made-up-{n}.shop"), false));
+        call("pay.shop", true);
+        let text = all.encode();
+        assert!(text.contains("destination=\"pay.shop\"") && !text.contains("made-up"), "{text}");
+    }
+}

@@ -1,0 +1,91 @@
+//! Ports on which a controller of the platform has this workload take connections for services: it is a proxy for callers that have no
+//! sidecar.
+
+use crate::names::ServiceDirectory;
+use crate::outbound::{OutboundProxy, OutboundRoute};
+use crate::socket_ownership::SocketOwnership;
+use causeway_model::{PortKey, VipName};
+use causeway_runtime::{Tasks, all_addresses, bind_tcp};
+use causeway_wire::control::{Assigned, AssignedListener};
+use std::collections::BTreeMap;
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+const LOG_TARGET: &str = "causeway_sidecar::listeners";
+
+/// How long until it is tried again to have a port that could not be had.
+const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Keeps these ports open.
+pub(crate) struct AssignedListeners {
+    pub(crate) assigned: watch::Receiver<Option<Arc<Assigned>>>,
+    pub(crate) services: Arc<dyn ServiceDirectory>,
+    pub(crate) outbound: Arc<OutboundProxy>,
+    pub(crate) runtime: (Handle, Tasks, SocketOwnership),
+}
+
+impl AssignedListeners {
+    /// Does so until its tasks are cancelled.
+    pub(crate) async fn run(mut self) {
+        let end = self.runtime.1.token();
+        if !self.runtime.2.acquired(&end).await {
+            return;
+        }
+        let mut open: BTreeMap<AssignedListener, DropGuard> = BTreeMap::new();
+        loop {
+            let assigned = self.assigned.borrow_and_update().clone();
+            let wanted = assigned.as_deref().map_or(&[][..], |assigned| &assigned.listeners);
+            // closed first, for a port may be for another service now
+            open.retain(|listener, _| wanted.contains(listener));
+            let mut failed = false;
+            for listener in wanted {
+                if open.contains_key(listener) {
+                    continue;
+                }
+                match bind(listener.listen) {
+                    Ok(socket) => drop(open.insert(listener.clone(), self.listen(listener, socket))),
+                    Err(error) => {
+                        tracing::warn!(target: LOG_TARGET, service = %listener.service, "cannot take connections for a service, retrying: {error}");
+                        failed = true;
+                    }
+                }
+            }
+            tokio::select! {
+                () = end.cancelled() => return,
+                changed = self.assigned.changed() => if changed.is_err() { return },
+                () = sleep(BIND_RETRY_INTERVAL), if failed => {}
+            }
+        }
+    }
+
+    /// Takes connections until the guard is dropped. Those that were taken go on.
+    fn listen(&self, listener: &AssignedListener, socket: TcpListener) -> DropGuard {
+        let (data, tasks, ownership) = &self.runtime;
+        let subscribed =
+            self.services.subscribe(&VipName { service: listener.service.clone(), cluster: None });
+        let port = PortKey::tcp(listener.port);
+        let route = OutboundRoute { service: listener.service.clone(), port, view: subscribed.view };
+        let closed = CancellationToken::new();
+        let (outbound, ownership, guard) =
+            (Arc::clone(&self.outbound), ownership.clone(), closed.clone().drop_guard());
+        tasks.spawn_on(data, format!("port {} for {}", listener.listen, listener.service), async move {
+            // the service is in use for as long as the port is open
+            let _used = subscribed.guard;
+            tokio::select! {
+                ended = outbound.listen(socket, route) => ended,
+                () = closed.cancelled() => Ok(()),
+                () = ownership.released() => Ok(()),
+            }
+        });
+        guard
+    }
+}
+
+fn bind(port: u16) -> Result<TcpListener, causeway_runtime::BindError> {
+    bind_tcp("a proxied service", "--instance", all_addresses(port))
+}

@@ -1,0 +1,149 @@
+//! What the results of checks add up to. Pure.
+
+use crate::config::HealthCheck;
+use causeway_model::Health;
+
+/// What one check shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum HealthCheckResult {
+    /// The application takes what comes.
+    Passed,
+    /// It does not, or not in time, or not as expected.
+    Failed,
+    /// Nobody listens: that needs no second sign.
+    Refused,
+}
+
+impl HealthCheckResult {
+    /// The stable word for metrics.
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Passed => "passed",
+            Self::Failed => "failed",
+            Self::Refused => "refused",
+        }
+    }
+}
+
+/// The verdict on one port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct PortHealthState {
+    healthy: bool,
+    /// Signs in a row that speak against it.
+    contrary_results: u32,
+    /// How many it takes while healthy, and while unhealthy.
+    thresholds: (u32, u32),
+}
+
+impl PortHealthState {
+    /// Before the first check.
+    pub(super) fn new(check: &HealthCheck) -> Self {
+        Self {
+            healthy: check.initial() == Health::Healthy,
+            contrary_results: 0,
+            thresholds: (check.unhealthy_threshold.max(1), check.healthy_threshold.max(1)),
+        }
+    }
+
+    /// Of a port that nobody checks until a delivery is refused. Only what is refused counts against it: an application that is
+    /// slow to accept may be busy.
+    pub(super) fn passive(healthy: bool) -> Self {
+        Self { healthy, contrary_results: 0, thresholds: (u32::MAX, 1) }
+    }
+
+    /// Whether it takes requests.
+    pub(super) fn is_healthy(&self) -> bool {
+        self.healthy
+    }
+
+    /// Takes note of a check; whether the verdict changed.
+    pub(super) fn record(&mut self, result: HealthCheckResult) -> bool {
+        let confirms = (result == HealthCheckResult::Passed) == self.healthy;
+        if confirms {
+            self.contrary_results = 0;
+            return false;
+        }
+        self.contrary_results = self.contrary_results.saturating_add(1);
+        let threshold = if self.healthy { self.thresholds.0 } else { self.thresholds.1 };
+        let changed =
+            self.contrary_results >= threshold || (self.healthy && result == HealthCheckResult::Refused);
+        if changed {
+            self.healthy = !self.healthy;
+            self.contrary_results = 0;
+        }
+        changed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn verdict(healthy: bool, thresholds: (u32, u32)) -> PortHealthState {
+        PortHealthState { healthy, contrary_results: 0, thresholds }
+    }
+
+    #[test]
+    fn it_takes_the_threshold_in_a_row() {
+        let mut verdict = verdict(true, (3, 2));
+        for result in [
+            HealthCheckResult::Failed,
+            HealthCheckResult::Failed,
+            HealthCheckResult::Passed,
+            HealthCheckResult::Failed,
+            HealthCheckResult::Failed,
+        ] {
+            assert!(!verdict.record(result));
+        }
+        assert!(verdict.record(HealthCheckResult::Failed) && !verdict.is_healthy());
+        assert!(
+            !verdict.record(HealthCheckResult::Passed)
+                && !verdict.record(HealthCheckResult::Failed)
+                && !verdict.record(HealthCheckResult::Passed)
+        );
+        assert!(verdict.record(HealthCheckResult::Passed) && verdict.is_healthy());
+    }
+
+    #[test]
+    fn one_refusal_is_enough_and_a_slow_application_without_checks_stays() {
+        let mut strict = verdict(true, (100, 1));
+        assert!(strict.record(HealthCheckResult::Refused) && !strict.is_healthy());
+        assert!(!strict.record(HealthCheckResult::Refused) && strict.record(HealthCheckResult::Passed));
+        let mut passive = PortHealthState::passive(true);
+        assert!((0..1000).all(|_| !passive.record(HealthCheckResult::Failed)));
+        assert!(passive.record(HealthCheckResult::Refused) && passive.record(HealthCheckResult::Passed));
+    }
+
+    fn result() -> impl Strategy<Value = HealthCheckResult> {
+        prop_oneof![
+            Just(HealthCheckResult::Passed),
+            Just(HealthCheckResult::Failed),
+            Just(HealthCheckResult::Refused)
+        ]
+    }
+
+    proptest! {
+        /// Against the definition: the last signs in a row.
+        #[test]
+        fn the_verdict_follows_from_the_last_signs(
+            signs in proptest::collection::vec(result(), 0..60), start: bool, down in 1u32..5, up in 1u32..5,
+        ) {
+            let mut verdict = verdict(start, (down, up));
+            let mut run: (bool, u32) = (start, 0);
+            let mut healthy = start;
+            for result in signs {
+                let good = result == HealthCheckResult::Passed;
+                run = if run.0 == good { (good, run.1 + 1) } else { (good, 1) };
+                let before = healthy;
+                if healthy && !good && (run.1 >= down || result == HealthCheckResult::Refused) {
+                    healthy = false;
+                } else if !healthy && good && run.1 >= up {
+                    healthy = true;
+                }
+                prop_assert_eq!(verdict.record(result), before != healthy);
+                prop_assert_eq!(verdict.is_healthy(), healthy);
+            }
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Whether a peer may make a request: by the access policies of the service, which see its method, path, host, fields and end user, and by how
+//! many requests the routes allow a client.
+
+use super::end_user::{EndUser, RejectedToken};
+use super::route_filters::LocalResponse;
+use crate::access_log::{AccessLogEntry, HttpLogFields};
+use crate::inbound::{HEADER_TIMEOUT, InboundProxy, StreamRefusal, authorize, wait_policy_refusal};
+use crate::peer::PeerConnection;
+use crate::routing::{ClientLimitError, RateLimitExceeded};
+use causeway_http::{IDENTITY, MessageReader, RequestHead, is_grpc};
+use causeway_model::{PortKey, ServiceName};
+use causeway_policy::route::{DEADLINE_HEADER, set_deadline, set_time_left, time_left};
+use causeway_policy::{AccessRequest, Claims, InboundPolicy, Operation};
+use causeway_runtime::clock::{since_epoch, unix_now};
+use causeway_transport::RecvStream;
+use causeway_wire::CloseCode;
+use causeway_wire::data::StreamHeader;
+use http::{HeaderValue, Uri};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// How much longer than its caller waits a request may take: word of the caller's end is on its way, and says more.
+const DEADLINE_SLACK: Duration = Duration::from_millis(100);
+/// Those of a request that speaks for nobody.
+static NO_CLAIMS: Claims = Claims::new();
+
+/// A request that a peer may make, as long as nothing changes.
+pub(super) struct AdmittedRequest {
+    /// What the application gets.
+    pub(super) head: RequestHead,
+    /// What was asked for.
+    target: Uri,
+    /// Whom it speaks for.
+    user: Option<Arc<EndUser>>,
+    /// When, in seconds since 1970.
+    began: u64,
+    /// When it is ended here, if the caller does not wait for ever.
+    pub(super) deadline: Option<Instant>,
+}
+
+/// Why a request is not carried.
+pub(super) enum RequestRejection {
+    /// The peer may not make it.
+    Refused(StreamRefusal),
+    /// It speaks for an end user whose token does not count.
+    BadToken {
+        why: RejectedToken,
+        /// It is a gRPC call.
+        grpc: bool,
+    },
+    /// A route says so.
+    Local {
+        own: LocalResponse,
+        /// It is a gRPC call.
+        grpc: bool,
+    },
+}
+
+impl From<StreamRefusal> for RequestRejection {
+    fn from(refused: StreamRefusal) -> Self {
+        Self::Refused(refused)
+    }
+}
+
+impl AdmittedRequest {
+    /// As rules see it.
+    fn operation<'a>(&'a self, port: PortKey, user: Option<&'a EndUser>) -> Operation<'a> {
+        let request =
+            |claims| AccessRequest::new(&self.head.method, &self.target, &self.head.headers, claims);
+        let request = match user {
+            Some(user) => request(&user.claims).trusted_by(&user.trusting_policies),
+            None => request(&NO_CLAIMS),
+        };
+        Operation::Request { port, request }
+    }
+
+    /// Resolves when the peer may no longer make it. A token that was valid when the request began stays so: only a policy that believes
+    /// it no more ends the request.
+    pub(super) async fn revoked(
+        &self,
+        inbound: &InboundProxy,
+        peer: &PeerConnection,
+        header: &StreamHeader,
+    ) -> StreamRefusal {
+        let (service, port) = (&header.service, PortKey::tcp(header.port));
+        let then = (self.user.as_deref(), self.began);
+        let refuses = |policy: &Arc<InboundPolicy>| match inbound.end_users.reverify(
+            policy,
+            service,
+            &self.head.headers,
+            then,
+        ) {
+            Ok(user) => {
+                let operation = self.operation(port, user.as_ref());
+                policy.authorize(&peer.caller, service, &operation).refused.map(StreamRefusal::from)
+            }
+            Err(why) => Some(StreamRefusal::new(CloseCode::Denied, &why.detail)),
+        };
+        wait_policy_refusal(inbound, refuses).await
+    }
+}
+
+/// The request that `listener` hears, if this peer may make it. Who may make none is not listened to.
+pub(super) async fn admit(
+    inbound: &InboundProxy,
+    peer: &PeerConnection,
+    header: &StreamHeader,
+    reader: &mut MessageReader<RecvStream>,
+    access: &mut AccessLogEntry,
+) -> Result<AdmittedRequest, RequestRejection> {
+    let (service, port) = (&header.service, PortKey::tcp(header.port));
+    authorize(inbound, peer, service, &Operation::Opening { port }, access)?;
+    let head = timeout(HEADER_TIMEOUT, reader.head::<RequestHead>()).await;
+    let head = head.map_err(|_| violation(&format!("no head of a request within {HEADER_TIMEOUT:?}")))?;
+    let mut head = head.map_err(|error| violation(&error))?;
+    access.http = Some(HttpLogFields::from_head(&head));
+    let now = since_epoch();
+    // the moment would be one of another clock
+    head.headers.remove(DEADLINE_HEADER);
+    let caller_timeout = time_left(&head.headers, now);
+    // what the peer's sidecar let pass is not taken on trust, and no rule sees it
+    causeway_http::sanitize_from_peer(&mut head.headers);
+    let own = inbound.membership.svid.current().id().clone();
+    if let Ok(identity) = HeaderValue::from_str(&format!("By={own};URI={}", peer.identity)) {
+        head.headers.insert(IDENTITY, identity);
+    }
+    let deadline = caller_timeout.and_then(|left| propagate_deadline(&mut head, left, now));
+    let target = head.target().map_err(|error| violation(&error))?;
+    let began = unix_now();
+    let user = inbound.end_users.authenticate(&inbound.policy, service, &head.headers, began).await;
+    let user = user.map_err(|why| RequestRejection::BadToken { why, grpc: is_grpc(&head.headers) })?;
+    let mut admitted = AdmittedRequest { head, target, user, began, deadline };
+    let operation = admitted.operation(port, admitted.user.as_deref());
+    let path = authorize_request(inbound, peer, (service, &operation), access)?;
+    if let Some(path) = path {
+        admitted.head.set_path(&path).map_err(|error| violation(&error))?;
+    }
+    apply_client_limit(inbound, peer, header, &mut admitted.head, access)?;
+    Ok(admitted)
+}
+
+/// Tells the application how long its caller waits, which is `left` at `now`. Returns when the request is ended here, if the caller has not done
+/// so.
+fn propagate_deadline(head: &mut RequestHead, left: Duration, now: Duration) -> Option<Instant> {
+    set_time_left(&mut head.headers, left);
+    set_deadline(&mut head.headers, left, now);
+    Instant::now().checked_add(left.saturating_add(DEADLINE_SLACK))
+}
+
+/// Counts a request with `head` where a route limits clients. As where callers' sidecars follow routes, a path that is compared is passed on
+/// in its normal form.
+fn apply_client_limit(
+    inbound: &InboundProxy,
+    peer: &PeerConnection,
+    header: &StreamHeader,
+    head: &mut RequestHead,
+    access: &mut AccessLogEntry,
+) -> Result<(), RequestRejection> {
+    let Some(limits) = inbound.clients.for_port(&header.service, header.port) else { return Ok(()) };
+    let grpc = is_grpc(&head.headers);
+    let (mut parts, ()) = head.request(()).map_err(|error| violation(&error))?.into_parts();
+    let original_uri = parts.uri.clone();
+    limits.admit(&mut parts, &peer.identity).map_err(|not_passed| {
+        let own = match not_passed {
+            ClientLimitError::Path(bad) => bad.into(),
+            ClientLimitError::RateLimited(RateLimitExceeded { rule, left }) => {
+                access.rule = Some(rule.to_string());
+                LocalResponse::rate_limited(left)
+            }
+        };
+        RequestRejection::Local { own, grpc }
+    })?;
+    if parts.uri != original_uri {
+        head.set_path(parts.uri.path()).map_err(|error| violation(&error))?;
+    }
+    Ok(())
+}
+
+fn violation(detail: &impl ToString) -> StreamRefusal {
+    StreamRefusal::new(CloseCode::ProtocolViolation, detail)
+}
+
+/// Whether the peer may do `operation`, and the path that the application is to get in the place of the caller's: the one that rules saw.
+fn authorize_request(
+    inbound: &InboundProxy,
+    peer: &PeerConnection,
+    (service, operation): (&ServiceName, &Operation<'_>),
+    access: &mut AccessLogEntry,
+) -> Result<Option<String>, StreamRefusal> {
+    authorize(inbound, peer, service, operation, access).map_err(|refused| {
+        let unclear = operation.request().and_then(AccessRequest::path_error);
+        match unclear.filter(|_| refused.code == CloseCode::Denied) {
+            Some(why) => StreamRefusal { detail: format!("{}; {why}", refused.detail), ..refused },
+            None => refused,
+        }
+    })?;
+    if !inbound.policy.borrow().reads_paths(service) {
+        return Ok(None);
+    }
+    Ok(operation.request().and_then(AccessRequest::path).map(ToString::to_string))
+}

@@ -1,0 +1,107 @@
+//! A second endpoint for a request whose first one takes long, where its rule says so.
+
+use super::interim::InterimForwarder;
+use super::mirror::BufferedRequest;
+use super::outbound_request::read_final_head;
+use super::relay_end_of;
+use super::request_stream::{AcceptedRequest, RequestOpener};
+use crate::access_log::AccessLogEntry;
+use crate::candidates::PeerTarget;
+use crate::load_balancing::EndpointPick;
+use crate::outbound::{OutboundProxy, OutboundRoute, StreamOpener};
+use crate::routing::RoutedRequest;
+use causeway_http::{BodyError, ResponseHead, is_denied, is_rate_limited};
+use std::pin::{Pin, pin};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Whose answer counts.
+pub(super) enum HedgeWinner {
+    /// That of the first endpoint, or how that ended.
+    First(Result<ResponseHead, BodyError>),
+    /// That of another one.
+    Second(AcceptedRequest, ResponseHead),
+}
+
+/// An answer of another endpoint.
+struct HedgeResponse {
+    accepted: AcceptedRequest,
+    head: ResponseHead,
+    access: AccessLogEntry,
+}
+
+/// An endpoint took a request, and did not answer.
+fn record_stream_error(error: &BodyError, access: &mut AccessLogEntry) {
+    if let (Some(end), Some(pick)) = (relay_end_of(error), access.pick()) {
+        pick.record_end(end, access.meter.bytes());
+    }
+    access.record_failure(error.reason(), error);
+}
+
+impl OutboundProxy {
+    /// Waits for `first`, the answer to a request of which all was said. If it takes longer than `after`, another endpoint is asked, too.
+    /// `access` is that of the endpoint whose answer counts.
+    pub(super) async fn hedged(
+        &self,
+        mut first: Pin<&mut (impl Future<Output = Result<ResponseHead, BodyError>> + Send)>,
+        (routed, after): (&RoutedRequest, Duration),
+        opening: &RequestOpener,
+        route: &OutboundRoute,
+        access: &mut AccessLogEntry,
+    ) -> HedgeWinner {
+        let Some(mut copy) = opening.buffered() else { return HedgeWinner::First(first.await) };
+        if let Ok(head) = timeout(after, &mut first).await {
+            return HedgeWinner::First(head);
+        }
+        let permit = routed.try_acquire();
+        if permit.is_err() || !routed.may_hedge() {
+            return HedgeWinner::First(first.await);
+        }
+        opening.avoided().iter().for_each(|tried| copy.avoid(Some(*tried)));
+        copy.avoid(access.dst.map(|(cluster, instance)| PeerTarget::Endpoint(cluster, instance)));
+        let mut other = access.for_hedge(self.admission.drain.guard());
+        other.set_reason("outrun");
+        let mut send_hedge = pin!(self.send_hedge(copy, route.clone(), other));
+        let (head, send_hedge) = tokio::select! {
+            biased;
+            head = &mut first => match head {
+                Ok(_) => (Some(head), None),
+                Err(_) => (Some(head), send_hedge.await),
+            },
+            send_hedge = &mut send_hedge => (None, send_hedge),
+        };
+        match (head, send_hedge) {
+            (first, Some(HedgeResponse { accepted, head, access: winner })) => {
+                let mut loser = std::mem::replace(access, winner);
+                if let Some(Err(error)) = &first {
+                    record_stream_error(error, &mut loser);
+                } else {
+                    loser.pick().into_iter().for_each(EndpointPick::record_hedge_loss);
+                    loser.set_reason("outrun");
+                }
+                HedgeWinner::Second(accepted, head)
+            }
+            (Some(head), None) => HedgeWinner::First(head),
+            (None, None) => HedgeWinner::First(first.await),
+        }
+    }
+
+    /// Has another endpoint answer, or the same if there is no other. One that fails has not answered.
+    async fn send_hedge(
+        &self,
+        mut copy: BufferedRequest,
+        mut route: OutboundRoute,
+        mut access: AccessLogEntry,
+    ) -> Option<HedgeResponse> {
+        let reached = Box::pin(self.open_with_retries(&mut copy, &mut route, &mut access)).await;
+        let mut accepted =
+            reached.inspect_err(|failure| access.record_failure(failure.reason(), failure)).ok()?;
+        access.mark_connected();
+        let head = read_final_head(&mut accepted.reader, &InterimForwarder::default()).await;
+        let head = head.inspect_err(|error| access.record_failure(error.reason(), error)).ok()?;
+        access.record_response(head.status);
+        let is_usable =
+            !head.status.is_server_error() && !is_rate_limited(&head.headers) && !is_denied(&head.headers);
+        is_usable.then_some(HedgeResponse { accepted, head, access })
+    }
+}

@@ -1,0 +1,265 @@
+//! Opening a stream for a request: its head, as much of its body as may be said again elsewhere, and the peer's answer.
+
+use super::deadline::DeadlineHead;
+use super::half_close::HalfCloseNotifier;
+use super::interim::InterimForwarder;
+use super::mirror::BufferedRequest;
+use crate::access_log::ByteMeter;
+use crate::candidates::PeerTarget;
+use crate::outbound::{
+    OpenAttemptError, StreamHalves, StreamOpener, check_reply, client_gone, connection_lost, wait_suspect,
+};
+use crate::peer::{PeerConnection, StreamLease};
+use crate::relay::read_frame;
+use bytes::Bytes;
+use causeway_http::{AppBody, HeadError, MessageReader, MessageWriter, RequestHead, frame, part};
+use causeway_model::Protocol;
+use causeway_transport::{FrameError, RecvStream, VarInt};
+use causeway_wire::data::{DataMessage, MAX_STREAM_HEADER, StreamHeader};
+use causeway_wire::{CloseCode, Message};
+use http::header::EXPECT;
+use http::{HeaderMap, Version};
+use http_body_util::BodyExt;
+use hyper::body::Frame;
+use std::pin::pin;
+
+/// How many bytes of a body are sent before the answer.
+const MAX_REPLAY_BYTES: usize = 64 << 10;
+
+/// A request that is not answered yet. What was said of it is kept, so that it can be said again to another endpoint.
+pub(super) struct RequestOpener {
+    sent: Vec<Bytes>,
+    /// Bytes of the body among them.
+    bytes: usize,
+    /// Nothing follows.
+    complete: bool,
+    pub(super) body: AppBody,
+    /// It may be carried out twice.
+    idempotent: bool,
+    /// Bytes of another protocol may follow.
+    tunnel: bool,
+    /// Endpoints that were asked in vain.
+    tried: Vec<PeerTarget>,
+    /// What it has in common with others that go to the same endpoint.
+    session: Option<u64>,
+    /// What tells the application answers before the last one.
+    pub(super) interim: InterimForwarder,
+    /// The application waits with the body until it is told to go on.
+    expects_continue: bool,
+    /// Tells the peer whether the application has closed its half of the connection.
+    half_close: Option<HalfCloseNotifier>,
+    /// Its head, if the caller waits for a time only.
+    deadline_head: Option<DeadlineHead>,
+}
+
+/// A request that a peer takes.
+pub(super) struct AcceptedRequest {
+    pub(super) writer: MessageWriter,
+    pub(super) reader: MessageReader<RecvStream>,
+    pub(super) lease: StreamLease,
+    /// What is still to be said, before the rest of the body.
+    pub(super) rest: Vec<Bytes>,
+}
+
+impl RequestOpener {
+    /// # Errors
+    /// The head is too large.
+    pub(super) fn new(
+        head: &RequestHead,
+        body: AppBody,
+        interim: InterimForwarder,
+        half_close: Option<HalfCloseNotifier>,
+    ) -> Result<Self, HeadError> {
+        // over HTTP/2 the bytes of another protocol are a body like any other
+        let tunnel = head.may_tunnel() && head.version != Version::HTTP_2;
+        let (sent, idempotent) = (vec![frame(head)?], head.is_idempotent());
+        Ok(Self {
+            sent,
+            bytes: 0,
+            complete: head.empty || (tunnel && !head.body_first),
+            body,
+            idempotent,
+            tunnel,
+            tried: Vec::new(),
+            session: None,
+            interim,
+            expects_continue: head.headers.contains_key(EXPECT),
+            // where another protocol may follow, its bytes end as the client ends them
+            half_close: half_close.filter(|_| !tunnel),
+            deadline_head: None,
+        })
+    }
+
+    /// Whether all of it can be said to another endpoint, although one may have carried it out.
+    pub(super) fn may_repeat(&self) -> bool {
+        self.idempotent && self.complete
+    }
+
+    /// Whether all that was taken of it can be said again.
+    pub(super) fn is_replayable(&self) -> bool {
+        !self.tunnel && (self.complete || self.bytes == 0)
+    }
+
+    /// Whether all of the body was said.
+    pub(super) fn is_fully_sent(&self) -> bool {
+        self.complete
+    }
+
+    /// Whether the bytes of another protocol may follow, so that the stream goes on after the body.
+    pub(super) fn may_tunnel(&self) -> bool {
+        self.tunnel
+    }
+
+    /// A copy of it, if all of it was said.
+    pub(super) fn buffered(&self) -> Option<BufferedRequest> {
+        (self.complete && !self.tunnel)
+            .then(|| BufferedRequest::new(&self.sent, self.idempotent, self.deadline_head.clone()))
+    }
+
+    /// It has the head and the time of `timed`.
+    pub(super) fn set_deadline_head(&mut self, deadline_head: Option<DeadlineHead>) {
+        self.deadline_head = deadline_head;
+    }
+
+    /// From now on it goes to the same endpoint as others of `session`.
+    pub(super) fn set_session(&mut self, session: Option<u64>) {
+        self.session = session;
+    }
+
+    /// Whom it is not to go to again, as long as there are others.
+    pub(super) fn avoid(&mut self, endpoint: Option<PeerTarget>) {
+        self.tried.extend(endpoint);
+    }
+
+    /// Says `rest` and what follows, to a peer that takes the request, as far as it is kept; whether that is all. Cancel safe.
+    pub(super) async fn send_body(
+        &mut self,
+        writer: &mut MessageWriter,
+        rest: &mut Vec<Bytes>,
+        meter: &ByteMeter,
+    ) -> Result<bool, OpenAttemptError> {
+        loop {
+            while !rest.is_empty() {
+                if writer.write_some(rest).await.is_err() {
+                    // a peer that stopped reading still answers, which says why
+                    return std::future::pending().await;
+                }
+            }
+            if self.complete {
+                if !self.tunnel {
+                    writer.finish();
+                }
+                return Ok(true);
+            }
+            if self.bytes >= MAX_REPLAY_BYTES && !self.tunnel {
+                return Ok(false);
+            }
+            *rest = self.next_frames(meter).await?;
+        }
+    }
+
+    /// What follows of the body.
+    async fn next_frames(&mut self, meter: &ByteMeter) -> Result<Vec<Bytes>, OpenAttemptError> {
+        let frame = match self.body.frame().await {
+            Some(next) => next.map_err(|_| client_gone())?,
+            // the end of the stream is that of the other protocol, which follows
+            None if self.tunnel => Frame::trailers(HeaderMap::new()),
+            None => {
+                self.complete = true;
+                return Ok(Vec::new());
+            }
+        };
+        self.complete |= self.tunnel && frame.is_trailers();
+        let (parts, count) = part(frame).map_err(|_| client_gone())?;
+        meter.add_to_mesh(count);
+        self.bytes += count;
+        if self.bytes <= MAX_REPLAY_BYTES || !self.tunnel {
+            self.sent.extend(parts.iter().cloned());
+        }
+        Ok(parts)
+    }
+
+    /// Says `rest` and what follows, until the peer answers. Every wait is cancel safe.
+    async fn send_until_reply(
+        &mut self,
+        writer: &mut MessageWriter,
+        recv: &mut RecvStream,
+        rest: &mut Vec<Bytes>,
+        meter: &ByteMeter,
+        leave: Option<&PeerConnection>,
+    ) -> Result<Result<DataMessage, FrameError>, OpenAttemptError> {
+        let mut reply = pin!(read_frame::<DataMessage>(recv, MAX_STREAM_HEADER));
+        // a peer that stopped reading still answers, which says why
+        let mut peer_reading = true;
+        let mut finished = false;
+        loop {
+            let may_send = peer_reading && rest.is_empty() && !self.complete && self.bytes < MAX_REPLAY_BYTES;
+            let may_leave = leave.filter(|_| self.idempotent);
+            tokio::select! {
+                biased;
+                sent = writer.write_some(rest), if peer_reading && !rest.is_empty() => peer_reading = sent.is_ok(),
+                reply = &mut reply => return Ok(reply),
+                next_frames = self.next_frames(meter), if may_send => *rest = next_frames?,
+                attempt = wait_suspect(may_leave) => return Err(attempt),
+            }
+            if self.complete && rest.is_empty() && !finished && !self.tunnel {
+                writer.finish();
+                finished = true;
+            }
+        }
+    }
+}
+
+impl StreamOpener for RequestOpener {
+    type Opened = AcceptedRequest;
+    const UDP: bool = false;
+
+    fn stream_protocol(_: Protocol) -> Protocol {
+        Protocol::Http
+    }
+
+    fn avoided(&self) -> &[PeerTarget] {
+        &self.tried
+    }
+
+    fn session(&self) -> Option<u64> {
+        self.session
+    }
+
+    /// Its head may be all that there is to it.
+    fn is_retryable(&self) -> bool {
+        self.idempotent
+    }
+
+    async fn open(
+        &mut self,
+        ((send, mut recv), lease): (StreamHalves, StreamLease),
+        header: &StreamHeader,
+        meter: &ByteMeter,
+        may_leave: bool,
+    ) -> Result<AcceptedRequest, OpenAttemptError> {
+        let peer = lease.peer();
+        self.half_close
+            .iter()
+            .for_each(|half_close| half_close.set_upstream(peer, VarInt::from(send.id()).into_inner()));
+        if self.expects_continue && !peer.supports_http_signals() {
+            // its release does not pass on that the server says so
+            self.interim.send_continue();
+        }
+        let mut writer = MessageWriter::new(send);
+        let first = DataMessage::from(header.clone()).to_frame().map_err(|error| OpenAttemptError {
+            failure: connection_lost(peer, error.reason(), error.to_string()),
+            retryable: true,
+        })?;
+        self.deadline_head.iter_mut().for_each(|deadline_head| deadline_head.refresh(&mut self.sent));
+        let mut rest: Vec<Bytes> = std::iter::once(first).chain(self.sent.iter().cloned()).collect();
+        peer.expect_ack();
+        let leave = may_leave.then_some(&**peer);
+        let reply = self.send_until_reply(&mut writer, &mut recv, &mut rest, meter, leave).await;
+        if reply.is_err() {
+            writer.abort(CloseCode::Done);
+        }
+        check_reply(peer, reply?, self.may_repeat())?;
+        Ok(AcceptedRequest { writer, reader: MessageReader::new(recv), lease, rest })
+    }
+}

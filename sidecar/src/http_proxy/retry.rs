@@ -1,0 +1,237 @@
+//! A request that has a rule: its tries, as long as the rule allows further ones.
+
+use super::hedge::HedgeWinner;
+use super::outbound_request::{ReceivedResponse, RouteGuards, read_final_head, response_error, upload};
+use super::relay_end_of;
+use super::request_stream::{AcceptedRequest, RequestOpener};
+use crate::access_log::AccessLogEntry;
+use crate::candidates::PeerTarget;
+use crate::outbound::{OutboundProxy, OutboundRoute, is_retryable_refusal};
+use crate::outbound_error::OutboundError;
+use crate::routing::{BackendOutcome, RoutedRequest};
+use causeway_balance::EndpointFault;
+use causeway_http::{REASON, ResponseHead, is_denied, is_rate_limited};
+use causeway_policy::route::AttemptFailure as Cause;
+use http::{Method, StatusCode};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout_at};
+
+/// A try that an endpoint took.
+struct RequestAttempt {
+    accepted: AcceptedRequest,
+    /// Its answer; none if the request is too long to be kept until there is one.
+    head: Option<ResponseHead>,
+}
+
+impl OutboundProxy {
+    /// Has an endpoint answer, within the time that the rule gives. What it says to be tried again is tried again.
+    pub(super) async fn exchange_with_retries(
+        self: &Arc<Self>,
+        routed: &RoutedRequest,
+        method: &Method,
+        mut opening: RequestOpener,
+        route: &mut OutboundRoute,
+        access: &mut AccessLogEntry,
+    ) -> Result<ReceivedResponse, OutboundError> {
+        routed.record_request();
+        opening.set_session(routed.session);
+        let mut before = 0;
+        loop {
+            let entered = async { routed.acquire().await.map_err(OutboundError::from) };
+            let mut permit = with_deadline(routed.deadline.at(), entered).await?;
+            let began = Instant::now();
+            let until = routed.deadline.for_response_head(began);
+            access.dst = None;
+            let hedge = routed.hedge_delay(method).map(|after| (routed, after));
+            let attempt =
+                with_deadline(until, self.attempt_request(&mut opening, hedge, route, access)).await;
+            if let Ok(RequestAttempt { head: Some(head), .. }) = &attempt {
+                access.record_response(head.status);
+            }
+            // no application need answer within less
+            let min_time = self.balancers.config.attempt_timeout.get() / 10;
+            let too_short = matches!(&attempt, Err(OutboundError::RequestTimeout { .. }))
+                && !routed.deadline.is_backend_timeout(began, Instant::now(), min_time);
+            let (causes, end) =
+                if too_short { (vec![Cause::TimedOut], None) } else { classify_attempt(&attempt, access) };
+            let recorded = too_short || end.is_some();
+            if let Some((permit, end)) = permit.as_mut().zip(end) {
+                permit.record(end);
+            }
+            if before == 0 && !routed.mirrors.is_empty() {
+                opening.buffered().iter().for_each(|copied| self.mirror(copied, &routed.mirrors));
+            }
+            let pause = match routed.retry() {
+                Some(_) => routed.retry_delay(method, &causes, before, opening.is_replayable()),
+                None => self.default_retry_delay(&attempt, &opening, before),
+            };
+            let Some(pause) = pause else {
+                let response = finish(opening, attempt?, until, access).await;
+                let end = match &response {
+                    Ok(response) => classify_response(&response.head).1,
+                    // it may have been the caller who took so long to say all
+                    Err(OutboundError::RequestTimeout { .. })
+                        if !routed.deadline.is_backend_timeout(began, Instant::now(), Duration::MAX) =>
+                    {
+                        None
+                    }
+                    Err(_) => Some(BackendOutcome::Failed),
+                };
+                if let Some((permit, end)) = permit.as_mut().zip(end).filter(|_| !recorded) {
+                    permit.record(end);
+                }
+                let mut response = response?;
+                response.guards =
+                    RouteGuards { permit, deadline: routed.deadline.for_response_end(began).map(Into::into) };
+                return Ok(response);
+            };
+            self.admission.metrics.retries.inc();
+            opening.avoid(access.dst.map(|(cluster, instance)| PeerTarget::Endpoint(cluster, instance)));
+            drop((attempt, permit));
+            sleep(pause).await;
+            before += 1;
+        }
+    }
+
+    /// Without a word of the rule, what may be said twice goes to another endpoint where the first is gone before it answers.
+    fn default_retry_delay(
+        &self,
+        attempt: &Result<RequestAttempt, OutboundError>,
+        opening: &RequestOpener,
+        before: u32,
+    ) -> Option<Duration> {
+        let gone = match attempt {
+            Err(OutboundError::Connection { .. }) => opening.may_repeat(),
+            Err(OutboundError::Undelivered { .. }) => opening.is_replayable(),
+            _ => false,
+        };
+        (gone && before + 1 < self.balancers.config.attempts).then_some(Duration::ZERO)
+    }
+
+    /// Has an endpoint take the request, and hears its answer while what is kept of the body is said.
+    async fn attempt_request(
+        &self,
+        opening: &mut RequestOpener,
+        hedge: Option<(&RoutedRequest, Duration)>,
+        route: &mut OutboundRoute,
+        access: &mut AccessLogEntry,
+    ) -> Result<RequestAttempt, OutboundError> {
+        let mut accepted = Box::pin(self.open_with_retries(opening, route, access)).await?;
+        access.mark_connected();
+        let received = {
+            let AcceptedRequest { writer, reader, rest, .. } = &mut accepted;
+            let early = opening.interim.clone();
+            let mut head = pin!(read_final_head(reader, &early));
+            let all = tokio::select! {
+                biased;
+                head = &mut head => Err(head),
+                all = opening.send_body(writer, rest, &access.meter) => Ok(all.map_err(|attempt| attempt.failure)?),
+            };
+            match (all, hedge) {
+                (Err(head), _) => Some(head),
+                (Ok(false), _) => None,
+                (Ok(true), None) => Some(head.await),
+                (Ok(true), Some(hedge)) => match self.hedged(head, hedge, opening, route, access).await {
+                    HedgeWinner::First(head) => Some(head),
+                    HedgeWinner::Second(accepted, head) => {
+                        return Ok(RequestAttempt { accepted, head: Some(head) });
+                    }
+                },
+            }
+        };
+        let head = received.transpose().map_err(|error| {
+            if let (Some(end), Some(pick)) = (relay_end_of(&error), access.pick()) {
+                pick.record_end(end, access.meter.bytes());
+            }
+            response_error(&error, access)
+        })?;
+        Ok(RequestAttempt { accepted, head })
+    }
+}
+
+/// What `work` brings until then; a failure if it takes longer.
+pub(super) async fn with_deadline<T>(
+    until: Option<Instant>,
+    work: impl Future<Output = Result<T, OutboundError>>,
+) -> Result<T, OutboundError> {
+    let Some(until) = until else { return work.await };
+    let began = Instant::now();
+    let late = |_| Err(OutboundError::RequestTimeout { after: began.elapsed() });
+    timeout_at(until.into(), work).await.unwrap_or_else(late)
+}
+
+/// The answer to a request that is not tried again. One that is too long to be kept is said to its end meanwhile.
+async fn finish(
+    opening: RequestOpener,
+    RequestAttempt { accepted, head }: RequestAttempt,
+    until: Option<Instant>,
+    access: &AccessLogEntry,
+) -> Result<ReceivedResponse, OutboundError> {
+    match head {
+        Some(head) => Ok(ReceivedResponse::new(opening, accepted, head)),
+        None => {
+            let rest =
+                async { upload(opening, accepted).await.map_err(|error| response_error(&error, access)) };
+            with_deadline(until, rest).await
+        }
+    }
+}
+
+/// By what a try may be tried again, and what it says of its backend.
+fn classify_attempt(
+    attempt: &Result<RequestAttempt, OutboundError>,
+    access: &AccessLogEntry,
+) -> (Vec<Cause>, Option<BackendOutcome>) {
+    match attempt {
+        Ok(RequestAttempt { head: Some(head), .. }) => classify_response(head),
+        Ok(RequestAttempt { head: None, .. }) | Err(OutboundError::ClientGone) => (Vec::new(), None),
+        Err(OutboundError::RequestTimeout { .. }) => {
+            // one that took the request, and said nothing
+            if let Some(pick) = access.pick().filter(|_| access.dst.is_some()) {
+                pick.record_failure(EndpointFault::Unresponsive);
+            }
+            (vec![Cause::TimedOut], Some(BackendOutcome::Lost))
+        }
+        Err(OutboundError::ResetStream { .. }) => (vec![Cause::Reset], Some(BackendOutcome::Failed)),
+        // it was sent, and may have been carried out
+        Err(OutboundError::Timeout { .. }) if access.dst.is_some() => {
+            (vec![Cause::TimedOut], Some(BackendOutcome::Lost))
+        }
+        Err(OutboundError::Refused { code, .. }) if !is_retryable_refusal(*code) => (Vec::new(), None),
+        Err(OutboundError::Refused { .. } | OutboundError::Undelivered { .. }) => {
+            (vec![Cause::Refused], Some(BackendOutcome::Lost))
+        }
+        Err(OutboundError::Connection { .. }) if access.dst.is_some() => {
+            (vec![Cause::Reset], Some(BackendOutcome::Failed))
+        }
+        Err(_) => (vec![Cause::Connect], Some(BackendOutcome::Failed)),
+    }
+}
+
+fn classify_response(head: &ResponseHead) -> (Vec<Cause>, Option<BackendOutcome>) {
+    if is_denied(&head.headers) {
+        return (Vec::new(), None);
+    }
+    if is_rate_limited(&head.headers) {
+        // another endpoint counts for itself, so that trying it would lift the limit; and the backend was not asked
+        return (Vec::new(), None);
+    }
+    let grpc = head.headers.get("grpc-status").filter(|_| head.empty);
+    let code = grpc.and_then(|code| code.to_str().ok()?.parse().ok()).filter(|code| *code != 0);
+    let mut causes: Vec<Cause> = code.map(Cause::Grpc).into_iter().collect();
+    if head.status.is_client_error() || head.status.is_server_error() {
+        causes.push(Cause::Status(head.status));
+    }
+    // the server's sidecar says so of an application that hung up
+    if head.headers.contains_key(REASON) && head.status == StatusCode::BAD_GATEWAY {
+        causes.push(Cause::Reset);
+    }
+    let end = match head.status {
+        StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => BackendOutcome::Lost,
+        status if status.is_server_error() => BackendOutcome::Failed,
+        _ => BackendOutcome::Succeeded,
+    };
+    (causes, Some(end))
+}

@@ -1,0 +1,245 @@
+//! Delivery to the application: where it listens, and where a connection to it comes from.
+
+use super::source_port;
+use crate::config::{ServeSpec, SidecarConfig};
+use crate::direct_paths::own_addresses;
+use crate::udp;
+use arc_swap::ArcSwap;
+use causeway_http::AppConnectionPool;
+use causeway_model::{PortKey, ServiceName};
+use causeway_wire::CloseCode;
+use rustc_hash::FxHashMap;
+use socket2::{Domain, Socket, Type};
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+#[derive(Clone, Debug)]
+struct AppUpstream {
+    addr: SocketAddr,
+    from: Option<IpAddr>,
+    /// Other addresses of this host where it may listen instead.
+    fallback_ips: Arc<[IpAddr]>,
+    /// Told of each delivery that the application refused.
+    refused: Arc<Notify>,
+}
+
+/// Where each port of each served service is delivered.
+type AppUpstreams = FxHashMap<(ServiceName, PortKey), AppUpstream>;
+
+/// The way to the application. Clones are handles to the same.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AppConnector {
+    upstreams: Arc<ArcSwap<AppUpstreams>>,
+    /// Connections on which requests go, by where the application listens.
+    pool: AppConnectionPool<SocketAddr>,
+}
+
+/// The application could not be reached.
+#[derive(Debug, thiserror::Error)]
+#[error("the application at {addr} {what}; check that it runs and listens there")]
+pub(crate) struct AppConnectError {
+    addr: SocketAddr,
+    what: String,
+    /// What the peer is told.
+    pub(crate) code: CloseCode,
+}
+
+impl AppConnectError {
+    fn unknown(service: &ServiceName, port: u16) -> Self {
+        let addr = SocketAddr::from(([0, 0, 0, 0], 0));
+        let what = format!("for port {port} of {service} is not configured");
+        Self { addr, what, code: CloseCode::PortUnknown }
+    }
+}
+
+impl AppConnector {
+    /// To what is configured.
+    pub(crate) fn new(config: &SidecarConfig) -> Self {
+        let delivery = Self::default();
+        delivery.set_served(config, &config.serve);
+        delivery
+    }
+
+    /// Delivers to `specs` from now on, and to nothing else. An application whose port a controller has assigned may listen on any address of
+    /// this host.
+    pub(crate) fn set_served(&self, config: &SidecarConfig, specs: &[ServeSpec]) {
+        let before = self.upstreams.load();
+        let upstream = |spec: &ServeSpec| {
+            let key = (spec.service.clone(), spec.port.key());
+            // whoever waits for its refusals goes on
+            let known = before.get(&key).filter(|known| known.addr == spec.upstream).cloned();
+            let fallback_ips = match config.serve.contains(spec) {
+                true => Arc::default(),
+                false => own_ips(config.overlay),
+            };
+            let from = config.delivery_source_for(spec.upstream);
+            let new = || AppUpstream { addr: spec.upstream, from, fallback_ips, refused: Arc::default() };
+            (key, known.unwrap_or_else(new))
+        };
+        self.upstreams.store(Arc::new(specs.iter().map(upstream).collect()));
+    }
+
+    /// What is told of each delivery to TCP port `port` of `service` that the application refused; `None` if it is not served.
+    pub(crate) fn refusal_notify(&self, service: &ServiceName, port: u16) -> Option<Arc<Notify>> {
+        self.find(service, PortKey::tcp(port)).map(|upstream| upstream.refused)
+    }
+
+    /// A connection to the application as a delivery makes it, of which nobody is told.
+    ///
+    /// # Errors
+    /// What the system says; that it is not served is [`ErrorKind::NotFound`].
+    pub(crate) async fn probe(&self, service: &ServiceName, port: u16) -> io::Result<TcpStream> {
+        match self.find(service, PortKey::tcp(port)) {
+            Some(upstream) => connect(&upstream).await,
+            None => Err(ErrorKind::NotFound.into()),
+        }
+    }
+
+    /// Where the application behind TCP port `port` of `service` listens.
+    pub(crate) fn addr(&self, service: &ServiceName, port: u16) -> Option<SocketAddr> {
+        self.find(service, PortKey::tcp(port)).map(|upstream| upstream.addr)
+    }
+
+    /// The same, and where else it may listen.
+    pub(crate) fn addrs(&self, service: &ServiceName, port: u16) -> Vec<SocketAddr> {
+        let Some(upstream) = self.find(service, PortKey::tcp(port)) else { return Vec::new() };
+        let fallback_ips = upstream.fallback_ips.iter().map(|ip| SocketAddr::new(*ip, upstream.addr.port()));
+        std::iter::once(upstream.addr).chain(fallback_ips).collect()
+    }
+
+    /// The connections on which requests go.
+    pub(crate) fn pool(&self) -> &AppConnectionPool<SocketAddr> {
+        &self.pool
+    }
+
+    fn find(&self, service: &ServiceName, port: PortKey) -> Option<AppUpstream> {
+        self.upstreams.load().get(&(service.clone(), port)).cloned()
+    }
+
+    /// A socket of its own for a flow to the application behind `port` of `service`.
+    pub(crate) fn connect_udp(&self, service: &ServiceName, port: u16) -> Result<UdpSocket, AppConnectError> {
+        let upstream =
+            self.find(service, PortKey::udp(port)).ok_or_else(|| AppConnectError::unknown(service, port))?;
+        udp::connect(upstream.addr, upstream.from).map_err(|cause| AppConnectError {
+            addr: upstream.addr,
+            what: format!("cannot be sent to: {cause}"),
+            code: CloseCode::UpstreamUnreachable,
+        })
+    }
+
+    /// A connection to the application behind `port` of `service`, within `limit`.
+    pub(crate) async fn dial(
+        &self,
+        service: &ServiceName,
+        port: u16,
+        limit: Duration,
+    ) -> Result<TcpStream, AppConnectError> {
+        let unknown = || AppConnectError::unknown(service, port);
+        let upstream = self.find(service, PortKey::tcp(port)).ok_or_else(unknown)?;
+        let error = |what, code| AppConnectError { addr: upstream.addr, what, code };
+        match timeout(limit, connect(&upstream)).await {
+            Ok(Ok(tcp)) => Ok(tcp),
+            Ok(Err(cause)) => {
+                let code = match cause.kind() {
+                    ErrorKind::ConnectionRefused => {
+                        upstream.refused.notify_one();
+                        CloseCode::UpstreamRefused
+                    }
+                    ErrorKind::TimedOut => CloseCode::UpstreamTimeout,
+                    _ => CloseCode::UpstreamUnreachable,
+                };
+                Err(error(format!("cannot be reached: {cause}"), code))
+            }
+            Err(_) => Err(error(format!("did not accept within {limit:?}"), CloseCode::UpstreamTimeout)),
+        }
+    }
+}
+
+/// The addresses of this host where an application may listen that does not listen at 127.0.0.1.
+fn own_ips(overlay: SocketAddr) -> Arc<[IpAddr]> {
+    let own = own_addresses(overlay, &[]).into_iter().map(|addr| addr.ip());
+    std::iter::once(IpAddr::from(Ipv6Addr::LOCALHOST)).chain(own.filter(|ip| !ip.is_loopback())).collect()
+}
+
+/// A connection to the application, wherever it listens.
+async fn connect(upstream: &AppUpstream) -> io::Result<TcpStream> {
+    let refused = match connect_to(upstream.addr, upstream.from).await {
+        Err(error) if error.kind() == ErrorKind::ConnectionRefused => error,
+        other => return other,
+    };
+    for ip in upstream.fallback_ips.iter() {
+        if let Ok(tcp) = connect_to(SocketAddr::new(*ip, upstream.addr.port()), None).await {
+            return Ok(tcp);
+        }
+    }
+    Err(refused)
+}
+
+/// A connection to `addr`. On the same host the handshake is over when `connect` returns, although it says that it is in
+/// progress: asking once more spares a turn of the event loop.
+async fn connect_to(addr: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream> {
+    let socket = Socket::new(Domain::for_address(addr), Type::STREAM.nonblocking(), None)?;
+    if let Some(ip) = from {
+        source_port::defer_port_choice(&socket)?;
+        socket.bind(&SocketAddr::new(ip, 0).into())?;
+    }
+    socket.set_tcp_nodelay(true)?;
+    let addr = addr.into();
+    let connected = match socket.connect(&addr) {
+        Err(error) if in_progress(&error) => match socket.connect(&addr) {
+            Err(error) if in_progress(&error) => false,
+            done => done.map(|()| true)?,
+        },
+        done => done.map(|()| true)?,
+    };
+    let tcp = TcpStream::from_std(socket.into())?;
+    if !connected {
+        tcp.writable().await?;
+        tcp.take_error()?.map_or(Ok(()), Err)?;
+    }
+    Ok(tcp)
+}
+
+fn in_progress(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EINPROGRESS | libc::EALREADY))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::SidecarOptions;
+    use std::path::Path;
+
+    const LONG: Duration = Duration::from_secs(10);
+
+    fn delivery(serve: &str) -> AppConnector {
+        let text = format!("state-dir = \"/s\"\nserve = \"{serve}\"");
+        AppConnector::new(
+            &SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap(),
+        )
+    }
+
+    #[tokio::test]
+    async fn the_application_does_not_see_localhost() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let delivery = delivery(&format!("pay.shop:80={}", listener.local_addr().unwrap()));
+        let service = "pay.shop".parse().unwrap();
+        let _open = delivery.dial(&service, 80, LONG).await.unwrap();
+        assert_eq!(listener.accept().await.unwrap().1.ip().to_string(), "127.0.0.6");
+        assert_eq!(delivery.dial(&service, 81, LONG).await.unwrap_err().code, CloseCode::PortUnknown);
+    }
+
+    #[tokio::test]
+    async fn an_application_that_does_not_listen_refuses() {
+        let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let delivery = delivery(&format!("pay.shop:80={closed}"));
+        let error = delivery.dial(&"pay.shop".parse().unwrap(), 80, LONG).await.unwrap_err();
+        assert_eq!(error.code, CloseCode::UpstreamRefused);
+        assert!(error.to_string().contains(&closed.to_string()), "{error}");
+    }
+}

@@ -1,0 +1,125 @@
+//! What was captured and is not for the mesh: it goes where it was meant to go, or nowhere, as the operator says.
+
+use super::OutboundAdmission;
+use crate::outbound::AcceptedConnection;
+use crate::outbound_error::OutboundError;
+use crate::relay::{RelayEnd, RelaySide, relay_plain, reset_tcp};
+use serde::{Deserialize, Serialize};
+use socket2::{SockRef, TcpKeepalive};
+use std::fmt;
+use std::net::SocketAddr;
+use std::str::FromStr;
+use std::time::Duration;
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::time::timeout;
+
+/// How long the far end may be silent before it is asked whether it is there: applications' own keep-alives end at the sidecar, and
+/// firewalls forget connections after a few minutes, some after one.
+const KEEP_ALIVE_IDLE: Duration = Duration::from_secs(30);
+/// How often it is asked then, and how many times, before the connection counts as broken.
+const KEEP_ALIVE_PROBES: (Duration, u32) = (Duration::from_secs(10), 6);
+
+/// What becomes of captured traffic to destinations outside the mesh.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum OutsidePolicy {
+    /// It goes there, untouched.
+    #[default]
+    Pass,
+    /// It is refused.
+    Refuse,
+}
+
+impl FromStr for OutsidePolicy {
+    type Err = causeway_model::ParseError;
+
+    fn from_str(s: &str) -> Result<Self, Self::Err> {
+        match s {
+            "pass" => Ok(Self::Pass),
+            "refuse" => Ok(Self::Refuse),
+            _ => Err(causeway_model::ParseError::new("policy", s, "write pass or refuse")),
+        }
+    }
+}
+
+impl fmt::Display for OutsidePolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Pass => "pass",
+            Self::Refuse => "refuse",
+        })
+    }
+}
+
+impl OutsidePolicy {
+    /// Carries a connection that was meant for `original`, to its end.
+    pub(crate) async fn proxy(
+        self,
+        admission: &OutboundAdmission,
+        mut accepted: AcceptedConnection,
+        original: SocketAddr,
+    ) {
+        if self == Self::Refuse {
+            return accepted.refuse(&OutboundError::OutsideMesh { addr: original });
+        }
+        // one for each of its two ends; the other is in its record
+        let _descriptor = match admission.descriptors.try_acquire() {
+            Ok(descriptor) => descriptor,
+            Err(exhausted) => return accepted.refuse(&exhausted.into()),
+        };
+        let upstream = match connect(original, admission.limits.connect_timeout.get()).await {
+            Ok(upstream) => upstream,
+            Err(failure) => return accepted.refuse(&failure),
+        };
+        let AcceptedConnection { tcp, access, .. } = &mut accepted;
+        let count = |side, bytes| match side {
+            RelaySide::One => access.meter.add_to_mesh(bytes),
+            RelaySide::Other => access.meter.add_from_mesh(bytes),
+        };
+        let broken = tokio::select! {
+            result = relay_plain(tcp, &upstream, count) => match result {
+                Ok(()) => return access.set_reason("outside"),
+                Err(RelaySide::One) => Some(("outside-reset", "the application reset the connection")),
+                Err(RelaySide::Other) => Some(("outside-reset", "the destination reset the connection")),
+            },
+            () = access.meter.idle(admission.limits.idle_timeout.get()) => Some((RelayEnd::Idle.reason(), "")),
+            () = admission.force_close.cancelled() => None,
+        };
+        if let Some((reason, detail)) = broken {
+            access.record_failure(reason, &detail);
+        }
+        reset_tcp(&upstream);
+        reset_tcp(tcp);
+    }
+}
+
+async fn connect(addr: SocketAddr, limit: Duration) -> Result<TcpStream, OutboundError> {
+    let failed = |error: std::io::Error| OutboundError::OutsideUnreachable { addr, error: error.to_string() };
+    let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.map_err(failed)?;
+    socket.set_nodelay(true).map_err(failed)?;
+    let (interval, retries) = KEEP_ALIVE_PROBES;
+    let keep_alive =
+        TcpKeepalive::new().with_time(KEEP_ALIVE_IDLE).with_interval(interval).with_retries(retries);
+    SockRef::from(&socket).set_tcp_keepalive(&keep_alive).map_err(failed)?;
+    match timeout(limit, socket.connect(addr)).await {
+        Ok(connected) => connected.map_err(failed),
+        Err(_) => {
+            Err(OutboundError::Timeout { what: "the destination outside the mesh did not accept", limit })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::net::TcpListener;
+
+    #[tokio::test]
+    async fn the_far_end_is_asked_whether_it_is_there() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let upstream = connect(listener.local_addr().unwrap(), Duration::from_secs(20)).await.unwrap();
+        let socket = SockRef::from(&upstream);
+        assert!(socket.keepalive().unwrap() && upstream.nodelay().unwrap());
+        assert_eq!(socket.tcp_keepalive_time().unwrap(), KEEP_ALIVE_IDLE);
+    }
+}

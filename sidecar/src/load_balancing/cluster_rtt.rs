@@ -1,0 +1,109 @@
+//! How far other clusters are, by the connections that stand.
+
+use crate::peer::PeerConnection;
+use causeway_balance::{UNKNOWN_PATH, path_class};
+use causeway_model::ClusterId;
+use rustc_hash::FxHashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const LOG_TARGET: &str = "causeway_sidecar::balance::paths";
+
+/// How often paths are measured at most.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+/// For how long a measurement is believed after the last connection has ended. A path that was longer for a while, so that everybody left
+/// it, may be short again.
+const MEASUREMENT_TTL: Duration = Duration::from_secs(60);
+
+/// What is known of a path.
+#[derive(Clone, Copy, Debug)]
+struct RttMeasurement {
+    class: u8,
+    rtt: Duration,
+    /// When it was measured last.
+    measured_at: Instant,
+}
+
+/// The paths that were measured. What is known of one is kept when no connection stands any more, until it is measured anew.
+#[derive(Debug, Default)]
+pub(super) struct ClusterRtts {
+    by_cluster: FxHashMap<ClusterId, RttMeasurement>,
+    last_measured: Option<Instant>,
+}
+
+impl ClusterRtts {
+    /// The class of the path to `cluster`.
+    pub(super) fn class(&self, cluster: ClusterId) -> u8 {
+        self.by_cluster.get(&cluster).map_or(UNKNOWN_PATH, |path| path.class)
+    }
+
+    /// The round-trip time to `cluster`, if it is known.
+    pub(super) fn round_trip(&self, cluster: ClusterId) -> Option<Duration> {
+        self.by_cluster.get(&cluster).map(|path| path.rtt)
+    }
+
+    /// Whether the path to `cluster` should be measured by a connection that is made for that: it never was, or long ago.
+    pub(super) fn is_due(&self, cluster: ClusterId, now: Instant) -> bool {
+        self.by_cluster
+            .get(&cluster)
+            .is_none_or(|path| now.saturating_duration_since(path.measured_at) > MEASUREMENT_TTL)
+    }
+
+    /// Measures all, if it is time to, or nothing is known yet. The shortest of a cluster counts.
+    pub(super) fn measure(&mut self, peers: impl FnOnce() -> Vec<Arc<PeerConnection>>, now: Instant) {
+        let wait = if self.by_cluster.is_empty() { Duration::ZERO } else { MEASURE_INTERVAL };
+        if self.last_measured.is_some_and(|at| now.saturating_duration_since(at) < wait) {
+            return;
+        }
+        self.last_measured = Some(now);
+        let mut shortest: FxHashMap<ClusterId, Duration> = FxHashMap::default();
+        for peer in peers().iter().filter(|peer| peer.is_usable()) {
+            let rtt = peer.connection.rtt();
+            shortest.entry(peer.cluster).and_modify(|least| *least = rtt.min(*least)).or_insert(rtt);
+        }
+        for (cluster, rtt) in shortest {
+            self.record(cluster, rtt, now);
+        }
+    }
+
+    fn record(&mut self, cluster: ClusterId, rtt: Duration, measured_at: Instant) {
+        let before = self.by_cluster.get(&cluster).map(|path| path.class);
+        let class = path_class(before, rtt);
+        if before != Some(class) {
+            tracing::debug!(target: LOG_TARGET, %cluster, ?rtt, class, "a path is judged anew");
+        }
+        self.by_cluster.insert(cluster, RttMeasurement { class, rtt, measured_at });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_measured_is_kept() {
+        let (mut paths, cluster, now) = (ClusterRtts::default(), ClusterId::new(7).unwrap(), Instant::now());
+        assert_eq!((paths.class(cluster), paths.round_trip(cluster)), (UNKNOWN_PATH, None));
+        paths.record(cluster, Duration::from_millis(80), now);
+        let class = paths.class(cluster);
+        paths.record(cluster, Duration::from_millis(84), now);
+        assert_eq!(
+            (paths.class(cluster), paths.round_trip(cluster)),
+            (class, Some(Duration::from_millis(84)))
+        );
+        paths.measure(Vec::new, now);
+        assert_eq!(paths.class(cluster), class);
+    }
+
+    #[test]
+    fn a_path_that_nobody_uses_is_measured_again() {
+        let (mut paths, cluster, now) = (ClusterRtts::default(), ClusterId::new(7).unwrap(), Instant::now());
+        assert!(paths.is_due(cluster, now));
+        paths.record(cluster, Duration::from_millis(300), now);
+        assert!(!paths.is_due(cluster, now + MEASUREMENT_TTL));
+        let later = now + MEASUREMENT_TTL + Duration::from_secs(1);
+        assert!(paths.is_due(cluster, later), "the detour may be over");
+        paths.record(cluster, Duration::from_millis(10), later);
+        assert!(!paths.is_due(cluster, later));
+    }
+}

@@ -1,0 +1,110 @@
+//! Whose fault a failure is: the endpoint's, or that of what is between.
+
+use crate::outbound::is_retryable_refusal;
+use crate::outbound_error::OutboundError;
+use crate::relay::RelayEnd;
+use causeway_balance::EndpointFault;
+use causeway_wire::CloseCode;
+
+/// What the endpoint did wrong by which an attempt failed; `None` if it was the path, a gateway, the caller or nobody.
+pub(crate) fn endpoint_fault(failure: &OutboundError) -> Option<EndpointFault> {
+    match failure {
+        OutboundError::Refused { code, .. } => {
+            // how much time it had is the caller's to judge, and this side asked for what it does not have
+            let ours = matches!(
+                CloseCode::from_code(*code),
+                Some(CloseCode::DeadlineExceeded | CloseCode::ProtocolViolation)
+            );
+            (is_retryable_refusal(*code) && !ours).then_some(EndpointFault::Refused)
+        }
+        OutboundError::WrongIdentity { .. } => Some(EndpointFault::Refused),
+        OutboundError::Connection { reason, .. } => connection_fault(reason),
+        _ => None,
+    }
+}
+
+/// The same for a connection that was carried, and ended with `end` before the endpoint's first byte.
+pub(crate) fn relay_end_fault(end: RelayEnd) -> Option<EndpointFault> {
+    match end {
+        RelayEnd::Connection(reason) => connection_fault(reason).map(|_| EndpointFault::Broken),
+        RelayEnd::Stream(code) => match CloseCode::from_code(code) {
+            Some(CloseCode::TcpReset | CloseCode::Internal | CloseCode::Overloaded) => {
+                Some(EndpointFault::Broken)
+            }
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+fn connection_fault(reason: &str) -> Option<EndpointFault> {
+    match CloseCode::from_reason(reason) {
+        // it took another connection, or this side ended it
+        Some(CloseCode::Done | CloseCode::Superseded | CloseCode::Revoked | CloseCode::LinkRemoved) => None,
+        Some(
+            CloseCode::GoingAway
+            | CloseCode::WrongIdentity
+            | CloseCode::WrongRole
+            | CloseCode::InstanceGone
+            | CloseCode::Draining
+            | CloseCode::Overloaded,
+        ) => Some(EndpointFault::Refused),
+        Some(_) => Some(EndpointFault::Broken),
+        // nothing is heard: that is the path until the contrary is known
+        None if reason == "timed-out" => None,
+        None => Some(EndpointFault::Broken),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    fn refused(code: CloseCode) -> OutboundError {
+        OutboundError::Refused { endpoint: "x".into(), code: code.code().into() }
+    }
+
+    fn lost(reason: &'static str) -> OutboundError {
+        OutboundError::Connection { endpoint: "x".into(), reason, text: String::new() }
+    }
+
+    #[test]
+    fn what_a_path_or_a_caller_did_is_no_fault() {
+        for failure in [
+            refused(CloseCode::Denied),
+            refused(CloseCode::DeadlineExceeded),
+            refused(CloseCode::ProtocolViolation),
+            lost("timed-out"),
+            lost("superseded"),
+            OutboundError::Unresponsive { endpoint: "x".into() },
+            OutboundError::StreamLimit { endpoint: "x".into() },
+            OutboundError::Timeout { what: "x", limit: Duration::ZERO },
+            OutboundError::NoGateway { service: "a.b".parse().unwrap() },
+            OutboundError::ClientGone,
+        ] {
+            assert_eq!(endpoint_fault(&failure), None, "{failure}");
+        }
+        for end in [
+            RelayEnd::Done,
+            RelayEnd::TcpReset,
+            RelayEnd::Connection("timed-out"),
+            RelayEnd::Stream(39),
+            RelayEnd::Stream(1 << 40),
+        ] {
+            assert_eq!(relay_end_fault(end), None, "{end:?}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_is_enough_and_a_break_is_not() {
+        for code in [CloseCode::UpstreamRefused, CloseCode::Draining, CloseCode::PortUnknown] {
+            assert_eq!(endpoint_fault(&refused(code)), Some(EndpointFault::Refused));
+        }
+        assert_eq!(endpoint_fault(&lost("going-away")), Some(EndpointFault::Refused));
+        assert_eq!(endpoint_fault(&lost("protocol-violation")), Some(EndpointFault::Broken));
+        assert_eq!(endpoint_fault(&lost("stream-closed")), Some(EndpointFault::Broken));
+        assert_eq!(relay_end_fault(RelayEnd::Stream(32)), Some(EndpointFault::Broken));
+        assert_eq!(relay_end_fault(RelayEnd::Connection("going-away")), Some(EndpointFault::Broken));
+    }
+}

@@ -1,0 +1,160 @@
+//! The names in use by name and by virtual address, and those that nobody knows.
+
+use super::{ActiveName, SubscribedService, offered_ports};
+use causeway_model::{Vip, VipName};
+use rustc_hash::FxHashMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a name without an address is not asked for again.
+const NEGATIVE_TTL: Duration = Duration::from_secs(2);
+/// How long a name that nobody offers stays in use after the last question for it.
+const AWAITED_TTL: Duration = Duration::from_secs(60);
+/// The most names that nobody knows.
+const MAX_UNKNOWN: usize = 1024;
+
+struct NameCacheEntry {
+    name: Arc<ActiveName>,
+    /// The number of the use that was last.
+    used: AtomicU64,
+}
+
+/// Why nobody knows a name.
+pub(super) enum MissingNamePart {
+    /// Nobody offers the service. It stays in use, so that gateways tell when somebody does.
+    Offers(SubscribedService),
+    /// The gateways have no virtual address for it.
+    Vip,
+}
+
+struct UnknownName {
+    missing: MissingNamePart,
+    last_query: Mutex<Instant>,
+}
+
+impl UnknownName {
+    /// Whether that is still so; `now` somebody asks.
+    fn is_still_unknown(&self, now: Instant) -> bool {
+        let mut last_query = self.last_query.lock().unwrap_or_else(PoisonError::into_inner);
+        match &self.missing {
+            MissingNamePart::Offers(subscribed) => {
+                *last_query = now;
+                subscribed.view.borrow().as_deref().is_some_and(|view| offered_ports(view).is_empty())
+            }
+            MissingNamePart::Vip => now < *last_query + NEGATIVE_TTL,
+        }
+    }
+
+    /// Whether gateways are to tell when somebody offers it.
+    fn is_awaited(&self) -> bool {
+        matches!(self.missing, MissingNamePart::Offers(_))
+    }
+
+    fn is_expired(&self, now: Instant) -> bool {
+        let keep = if self.is_awaited() { AWAITED_TTL } else { NEGATIVE_TTL };
+        now >= *self.last_query.lock().unwrap_or_else(PoisonError::into_inner) + keep
+    }
+}
+
+/// The names in use: at most a given number, of which the one that was used longest ago makes room. Names that nobody offers have what room is
+/// left.
+pub(super) struct NameCache {
+    capacity: usize,
+    by_name: FxHashMap<VipName, NameCacheEntry>,
+    by_vip: FxHashMap<Vip, VipName>,
+    unknown: FxHashMap<VipName, UnknownName>,
+    uses: AtomicU64,
+}
+
+impl NameCache {
+    pub(super) fn new(capacity: usize) -> Self {
+        Self {
+            capacity: capacity.max(1),
+            by_name: FxHashMap::default(),
+            by_vip: FxHashMap::default(),
+            unknown: FxHashMap::default(),
+            uses: AtomicU64::new(0),
+        }
+    }
+
+    /// How many names may be in use.
+    pub(super) fn capacity(&self) -> usize {
+        self.capacity
+    }
+
+    pub(super) fn by_name(&self, name: &VipName) -> Option<Arc<ActiveName>> {
+        let entry = self.by_name.get(name)?;
+        entry.used.store(self.uses.fetch_add(1, Relaxed), Relaxed);
+        Some(Arc::clone(&entry.name))
+    }
+
+    pub(super) fn by_vip(&self, vip: Vip) -> Option<Arc<ActiveName>> {
+        self.by_vip.get(&vip).and_then(|name| self.by_name(name))
+    }
+
+    /// Every name in use.
+    pub(super) fn all(&self) -> impl Iterator<Item = Arc<ActiveName>> {
+        self.by_name.values().map(|entry| Arc::clone(&entry.name))
+    }
+
+    /// Adds `name`, unless it was added meanwhile; the one that counts, and the one that made room for it.
+    pub(super) fn add(&mut self, name: ActiveName) -> (Arc<ActiveName>, Option<VipName>) {
+        if let Some(known) = self.by_name(&name.name) {
+            return (known, None);
+        }
+        self.unknown.remove(&name.name);
+        let full = self.by_name.len() >= self.capacity;
+        let evicted = full.then(|| self.evict_oldest()).flatten();
+        if !self.has_room() {
+            self.evict_awaited();
+        }
+        let name = Arc::new(name);
+        self.by_vip.insert(name.vip, name.name.clone());
+        let used = AtomicU64::new(self.uses.fetch_add(1, Relaxed));
+        self.by_name.insert(name.name.clone(), NameCacheEntry { name: Arc::clone(&name), used });
+        (name, evicted)
+    }
+
+    fn evict_oldest(&mut self) -> Option<VipName> {
+        let oldest = self.by_name.iter().min_by_key(|(_, entry)| entry.used.load(Relaxed));
+        let name = oldest.map(|(name, _)| name.clone())?;
+        let entry = self.by_name.remove(&name)?;
+        self.by_vip.remove(&entry.name.vip);
+        Some(name)
+    }
+
+    /// Whether another name may be in use, or awaited, which takes as much of the gateways.
+    fn has_room(&self) -> bool {
+        let awaited = self.unknown.values().filter(|unknown| unknown.is_awaited()).count();
+        self.by_name.len() + awaited < self.capacity
+    }
+
+    fn evict_awaited(&mut self) {
+        let mut awaited = self.unknown.iter().filter(|(_, unknown)| unknown.is_awaited());
+        if let Some(name) = awaited.next().map(|(name, _)| name.clone()) {
+            self.unknown.remove(&name);
+        }
+    }
+
+    /// Whether nobody knows `name`, which somebody asks for `now`.
+    pub(super) fn is_unknown(&self, name: &VipName, now: Instant) -> bool {
+        self.unknown.get(name).is_some_and(|unknown| unknown.is_still_unknown(now))
+    }
+
+    pub(super) fn add_unknown(&mut self, name: VipName, missing: MissingNamePart, now: Instant) {
+        if self.unknown.len() >= MAX_UNKNOWN {
+            self.expire_unknown(now);
+        }
+        let unknown = UnknownName { missing, last_query: Mutex::new(now) };
+        if self.unknown.len() < MAX_UNKNOWN && (!unknown.is_awaited() || self.has_room()) {
+            self.unknown.insert(name, unknown);
+        }
+    }
+
+    /// Forgets the unknown names that nobody has asked for lately.
+    pub(super) fn expire_unknown(&mut self, now: Instant) {
+        self.unknown.retain(|_, unknown| !unknown.is_expired(now));
+    }
+}

@@ -1,0 +1,102 @@
+//! Clusters that nothing is heard of: noticing it while a connection waits, and going elsewhere.
+
+use super::open_stream::OpenAttemptError;
+use super::pool::ProbeTargets;
+use super::{OutboundProxy, OutboundRoute};
+use crate::access_log::AccessLogEntry;
+use crate::candidates::CandidateSelector;
+use crate::load_balancing::SuspicionOutcome;
+use crate::outbound_error::OutboundError;
+use crate::peer::PeerConnection;
+use causeway_model::ClusterId;
+use std::future::pending;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use tokio::time::sleep;
+
+impl OutboundProxy {
+    /// What `opening` comes to. If nothing is heard of the peer or others of its cluster meanwhile, the cluster is suspected; and if it
+    /// `may_leave` for another cluster and the application said nothing that must not be said twice, the opening is given up.
+    pub(super) async fn unless_unresponsive<T>(
+        &self,
+        mut opening: Pin<&mut impl Future<Output = Result<T, OpenAttemptError>>>,
+        (peer, received): (&Arc<PeerConnection>, u64),
+        access: &AccessLogEntry,
+        may_abandon: bool,
+        route: &OutboundRoute,
+    ) -> Result<T, OpenAttemptError> {
+        tokio::select! {
+            opened = &mut opening => return opened,
+            () = self.wait_cluster_suspect(peer, received, route) => {}
+        }
+        if may_abandon && access.meter.bytes().0 == 0 && self.has_other_cluster(peer.cluster, route) {
+            let failure = OutboundError::Unresponsive { endpoint: peer.to_string() };
+            return Err(OpenAttemptError { failure, retryable: true });
+        }
+        opening.await
+    }
+
+    /// Resolves when the cluster of `peer` is suspected and nothing was heard of the peer since so much had been `received`.
+    async fn wait_cluster_suspect(&self, peer: &Arc<PeerConnection>, received: u64, route: &OutboundRoute) {
+        if self.balancers.is_own(peer.cluster) {
+            return pending().await;
+        }
+        let mut own = pin!(self.detect_unresponsive(peer, received, route));
+        let mut detected = false;
+        loop {
+            tokio::select! {
+                () = &mut own, if !detected => detected = true,
+                () = self.balancers.wait_for_suspicion() => {}
+            }
+            if peer.received() == received && self.balancers.is_suspect(peer.cluster) {
+                return;
+            }
+        }
+    }
+
+    /// Suspects the cluster of `peer` if nothing is heard of it for too long although something is sent. Resolves then, or never.
+    async fn detect_unresponsive(&self, peer: &Arc<PeerConnection>, received: u64, route: &OutboundRoute) {
+        let half = self.balancers.suspect_after(peer.cluster) / 2;
+        let sent = peer.sent();
+        sleep(half).await;
+        if peer.received() != received {
+            return pending().await;
+        }
+        let snapshot = self.pool.receive_snapshot(peer.cluster, None);
+        sleep(half).await;
+        if peer.received() != received || peer.sent() == sent {
+            return pending().await;
+        }
+        if self.balancers.record_unresponsive(peer.cluster, &snapshot) == SuspicionOutcome::NewlySuspected {
+            self.probe(peer.cluster, route);
+        }
+        if !self.balancers.is_suspect(peer.cluster) {
+            pending().await
+        }
+    }
+
+    /// Keeps trying to reach a cluster that is suspected.
+    pub(super) fn probe(&self, cluster: ClusterId, route: &OutboundRoute) {
+        let targets = ProbeTargets {
+            selector: self.selector.clone(),
+            view: route.view.clone(),
+            service: route.service.clone(),
+            port: route.port,
+        };
+        self.pool.probe(cluster, targets);
+    }
+
+    /// Whether another cluster than `cluster`, which is not this sidecar's own, takes connections and is not suspected.
+    pub(super) fn has_other_cluster(&self, cluster: ClusterId, route: &OutboundRoute) -> bool {
+        if self.balancers.is_own(cluster) {
+            return false;
+        }
+        let view = route.view.borrow();
+        let mut offers = view.iter().flat_map(|view| &view.offers);
+        offers.any(|offer| {
+            offer.cluster.id != cluster
+                && CandidateSelector::offer_has_healthy(offer, route.port)
+                && !self.balancers.is_suspect(offer.cluster.id)
+        })
+    }
+}

@@ -1,0 +1,247 @@
+//! What the workload serves: what is configured, and what a controller of its platform assigns to it while it runs.
+
+use crate::config::{ServeSpec, SidecarConfig, services};
+use crate::health::{self, HealthCallback, HealthMetrics, RefusingPorts};
+use crate::inbound::AppConnector;
+use causeway_control::ControlClient;
+use causeway_model::{Health, PortSet, ServiceName};
+use causeway_runtime::{Readiness, Tasks};
+use causeway_wire::control::{Assigned, MAX_SERVED, ServedService};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+const LOG_TARGET: &str = "causeway_sidecar::served";
+
+/// How long what is no longer served is still taken: until then callers have heard of it.
+const REMOVAL_DELAY: Duration = Duration::from_secs(2);
+
+/// The ports for which streams are taken, as they change.
+pub(crate) type ServedPorts = watch::Receiver<Arc<Vec<ServeSpec>>>;
+
+/// How each service is, by what is known of its application and by what the platform says.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ServedHealth(Arc<Mutex<HealthSources>>);
+
+#[derive(Debug, Default)]
+struct HealthSources {
+    application: BTreeMap<ServiceName, Health>,
+    platform: BTreeMap<ServiceName, Health>,
+}
+
+impl HealthSources {
+    fn health(&self, service: &ServiceName) -> Health {
+        let of = |sources: &BTreeMap<ServiceName, Health>| sources.get(service).copied().unwrap_or_default();
+        match (of(&self.platform), of(&self.application)) {
+            (Health::Draining, _) | (_, Health::Draining) => Health::Draining,
+            (platform, application) => platform.max(application),
+        }
+    }
+}
+
+impl ServedHealth {
+    /// With the services as they are `registered` first.
+    pub(crate) fn new(registered: &[ServedService]) -> Self {
+        let application = registered.iter().map(|served| (served.name.clone(), served.health)).collect();
+        Self(Arc::new(Mutex::new(HealthSources { application, ..HealthSources::default() })))
+    }
+
+    fn sources(&self) -> MutexGuard<'_, HealthSources> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Who takes what checks show, and tells gateways what follows from it.
+    pub(crate) fn callback(&self, control: &ControlClient) -> HealthCallback {
+        let (service_health, control) = (self.clone(), control.clone());
+        Arc::new(move |service, health| {
+            // held while it is told, so that two changes are told in their order
+            let mut sources = service_health.sources();
+            sources.application.insert(service.clone(), health);
+            control.report_health(service, sources.health(service));
+        })
+    }
+}
+
+/// The configured ports, and the assigned ones that are not among them, as far as a workload may serve so many.
+fn merge_assigned(configured: &[ServeSpec], assigned: &Assigned) -> Vec<ServeSpec> {
+    let mut all = configured.to_vec();
+    let mut taken: BTreeSet<_> = all.iter().map(|serve| (serve.service.clone(), serve.port.key())).collect();
+    let mut count: BTreeMap<ServiceName, usize> = BTreeMap::new();
+    all.iter().for_each(|serve| *count.entry(serve.service.clone()).or_default() += 1);
+    for service in &assigned.services {
+        for port in &service.ports {
+            let fits = match count.get(&service.name) {
+                Some(ports) => *ports < PortSet::MAX,
+                None => count.len() < MAX_SERVED,
+            };
+            if fits && taken.insert((service.name.clone(), port.port.key())) {
+                *count.entry(service.name.clone()).or_default() += 1;
+                all.push(ServeSpec { service: service.name.clone(), port: port.port, upstream: port.target });
+            }
+        }
+    }
+    all
+}
+
+/// Follows what a controller assigns.
+pub(crate) struct AssignmentFollower {
+    pub(crate) config: SidecarConfig,
+    pub(crate) control: ControlClient,
+    pub(crate) delivery: AppConnector,
+    pub(crate) service_health: ServedHealth,
+    pub(crate) metrics: HealthMetrics,
+    pub(crate) served: watch::Sender<Arc<Vec<ServeSpec>>>,
+    pub(crate) tasks: Tasks,
+    pub(crate) readiness: Readiness,
+}
+
+impl AssignmentFollower {
+    /// Does so until its tasks are cancelled.
+    pub(crate) async fn run(self) {
+        let (mut assigned, end) = (self.control.assigned(), self.tasks.token());
+        if self.config.instance.is_none() {
+            // whoever follows what is served needs this side of the channel
+            return end.cancelled().await;
+        }
+        // the checks of what is assigned
+        let mut checks: Option<Tasks> = None;
+        let mut forget_at: Option<Instant> = None;
+        let mut now = self.config.serve.clone();
+        loop {
+            let assignment = assigned.borrow_and_update().clone();
+            if let Some(assignment) = assignment {
+                let next = merge_assigned(&self.config.serve, &assignment);
+                if next != now {
+                    checks.take().iter().for_each(Tasks::cancel);
+                    checks = Some(self.serve(&assignment, &next).await);
+                    forget_at = Some(Instant::now() + REMOVAL_DELAY);
+                    now = next;
+                } else {
+                    self.set_platform(&assignment);
+                }
+            }
+            tokio::select! {
+                () = end.cancelled() => return,
+                changed = assigned.changed() => if changed.is_err() { return },
+                () = sleep_until(forget_at.unwrap_or_else(Instant::now)), if forget_at.is_some() => {
+                    forget_at = None;
+                    self.delivery.set_served(&self.config, &now);
+                    self.served.send_replace(Arc::new(now.clone()));
+                }
+            }
+        }
+    }
+
+    /// Serves `next`, and for a while what was served before; the checks of what is new in it.
+    async fn serve(&self, assignment: &Assigned, next: &[ServeSpec]) -> Tasks {
+        let before = Arc::clone(&self.served.borrow());
+        let is_gone = |old: &&ServeSpec| {
+            !next.iter().any(|new| (&new.service, new.port.key()) == (&old.service, old.port.key()))
+        };
+        let taken: Vec<ServeSpec> = next.iter().chain(before.iter().filter(is_gone)).cloned().collect();
+        self.delivery.set_served(&self.config, &taken);
+        self.served.send_replace(Arc::new(taken));
+
+        let is_assigned = |serve: &&ServeSpec| !self.config.serve.contains(serve);
+        let assigned: Vec<ServeSpec> = next.iter().filter(is_assigned).cloned().collect();
+        let config = SidecarConfig { serve: assigned, health: Vec::new(), ..self.config.clone() };
+        let refusing = RefusingPorts::find(&config, &self.delivery).await;
+        {
+            let mut sources = self.service_health.sources();
+            for service in config.services().keys().filter(|service| !self.is_configured(service)) {
+                sources
+                    .application
+                    .insert(service.clone(), health::initial_health(&config, &refusing, service));
+            }
+        }
+        let checks = self.tasks.child();
+        let on_change = self.service_health.callback(&self.control);
+        health::start(
+            &config,
+            (&self.delivery, &refusing),
+            on_change,
+            &self.metrics,
+            (&checks, &self.readiness),
+        );
+        self.register(assignment, next);
+        let names: Vec<String> = services(next).keys().map(ToString::to_string).collect();
+        tracing::info!(target: LOG_TARGET, services = names.join(" "), "a controller has said what this workload serves");
+        checks
+    }
+
+    fn is_configured(&self, service: &ServiceName) -> bool {
+        self.config.serve.iter().any(|serve| serve.service == *service)
+    }
+
+    fn register(&self, assignment: &Assigned, next: &[ServeSpec]) {
+        // held while it is told, as in `ServiceHealth::tell`
+        let mut sources = self.service_health.sources();
+        sources.platform = platform(assignment);
+        let served = services(next).into_iter();
+        let served = served.map(|(name, ports)| ServedService { health: sources.health(&name), name, ports });
+        self.control.serve(served.collect());
+    }
+
+    /// Only the platform's word on health has changed.
+    fn set_platform(&self, assignment: &Assigned) {
+        let mut sources = self.service_health.sources();
+        sources.platform = platform(assignment);
+        for service in &assignment.services {
+            self.control.report_health(&service.name, sources.health(&service.name));
+        }
+    }
+}
+
+fn platform(assignment: &Assigned) -> BTreeMap<ServiceName, Health> {
+    assignment.services.iter().map(|service| (service.name.clone(), service.health)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use causeway_wire::control::{AssignedPort, AssignedService};
+
+    fn service(name: &str, ports: &[(&str, u16)]) -> AssignedService {
+        let port = |(port, target): &(&str, u16)| AssignedPort {
+            port: port.parse().unwrap(),
+            target: ([127, 0, 0, 1], *target).into(),
+        };
+        AssignedService {
+            name: name.parse().unwrap(),
+            ports: ports.iter().map(port).collect(),
+            health: Health::Healthy,
+        }
+    }
+
+    #[test]
+    fn what_is_configured_comes_first_and_limits_hold() {
+        let configured = ["web.shop:80=127.0.0.1:1".parse().unwrap()];
+        let told = |services| Assigned { revision: 1, services, ..Assigned::default() };
+        let some =
+            merge_assigned(&configured, &told(vec![service("web.shop", &[("80/http", 8080), ("90", 9090)])]));
+        let upstreams: Vec<u16> = some.iter().map(|serve| serve.upstream.port()).collect();
+        assert_eq!(upstreams, [1, 9090]);
+        let many = (0..MAX_SERVED).map(|n| service(&format!("s{n}.shop"), &[("80", 1)])).collect();
+        assert_eq!(services(&merge_assigned(&configured, &told(many))).len(), MAX_SERVED);
+        let ports: Vec<String> = (1..=2 * PortSet::MAX).map(|port| port.to_string()).collect();
+        let ports: Vec<(&str, u16)> = ports.iter().map(|port| (port.as_str(), 1)).collect();
+        let many = merge_assigned(&[], &told(vec![service("a.b", &ports)]));
+        assert_eq!(services(&many).len(), 1, "a service with too many ports would be none");
+    }
+
+    #[test]
+    fn a_service_takes_requests_when_the_platform_and_its_application_do() {
+        let name: ServiceName = "web.shop".parse().unwrap();
+        let health = |platform, application| {
+            let of = |health| BTreeMap::from([(name.clone(), health)]);
+            HealthSources { application: of(application), platform: of(platform) }.health(&name)
+        };
+        use Health::{Draining, Healthy, Unhealthy};
+        assert_eq!(health(Healthy, Healthy), Healthy);
+        assert_eq!((health(Unhealthy, Healthy), health(Healthy, Unhealthy)), (Unhealthy, Unhealthy));
+        assert_eq!(health(Draining, Unhealthy), Draining);
+        assert_eq!(HealthSources::default().health(&name), Healthy);
+    }
+}

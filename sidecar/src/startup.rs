@@ -1,0 +1,456 @@
+//! A sidecar from its configuration to its end.
+//!
+//! Owns the order in which the parts are started and stopped, and on which of the two runtimes each runs: control on the
+//! caller's, and everything that touches traffic on one thread of its own.
+
+mod capture;
+mod control;
+mod data_path;
+mod data_thread;
+mod directory;
+mod dns;
+mod file_check;
+mod hot_restart;
+mod quiescence;
+mod running;
+mod sockets;
+
+pub use file_check::check_files;
+pub use running::RunningSidecar;
+
+use crate::config::{ListenSpec, SidecarConfig};
+use crate::direct_paths::own_addresses;
+use crate::exposure_check;
+use crate::health::{self, RefusingPorts};
+use crate::inbound::AppConnector;
+use crate::intercept::OutboundAdmission;
+use crate::served_services::ServedHealth;
+use crate::socket_ownership::SocketOwnership;
+use crate::udp;
+use anyhow::Context;
+use capture::CaptureSockets;
+use causeway_control::{
+    ClientMetrics, ControlClient, ControlConfig, JoinCredential, JoinedSidecar, PlatformCredential,
+    WorkloadConfig, bootstrap,
+};
+use causeway_identity::{ClientAuth, server_config};
+use causeway_model::{HostPort, WorkloadId};
+use causeway_runtime::{
+    DirLock, Drain, LogError, Metrics, Readiness, Tasks, TelemetryServer, bind_error, control_runtime,
+    files::read_limited, init_logs, limits, shutdown_signal,
+};
+use causeway_transport::{Overlay, OverlayEndpoint};
+use causeway_wire::alpn;
+use causeway_wire::control::ServedService;
+use causeway_wire::join_token::JoinToken;
+use data_path::DataPathBuilder;
+use data_thread::DataThread;
+use hot_restart::SidecarHotRestart;
+use sockets::StartupSockets;
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+const LOG_TARGET: &str = "causeway_sidecar::start";
+
+/// Starts sidecars.
+#[derive(Clone, Copy, Debug)]
+pub struct Sidecar;
+
+impl Sidecar {
+    /// Starts a sidecar, and returns once it is a member of its cluster: for as long as no gateway can be reached it waits; drop the
+    /// future to give up. Call it on the runtime that control is to run on.
+    ///
+    /// # Errors
+    /// An address that cannot be had, or a join that was refused.
+    pub async fn start(config: SidecarConfig) -> anyhow::Result<RunningSidecar> {
+        Box::pin(start(config)).await
+    }
+}
+
+/// Runs a sidecar until SIGTERM or SIGINT, then drains it. Sets up logs if nobody has.
+///
+/// # Errors
+/// It could not start, or a part of it failed for good.
+pub fn run(config: SidecarConfig) -> anyhow::Result<()> {
+    if let Err(error) = init_logs(config.log.as_deref(), config.log_format)
+        && !matches!(error, LogError::AlreadyInitialized(_))
+    {
+        return Err(error.into());
+    }
+    if let Err(error) = limits::raise_nofile() {
+        tracing::warn!(target: LOG_TARGET, %error, "cannot raise the limit on open descriptors, which bounds how many connections are carried");
+    }
+    let drain = config.drain.get();
+    let runtime = control_runtime(1).context("cannot start the control runtime")?;
+    runtime.block_on(async move {
+        let mut signal = std::pin::pin!(shutdown_signal().context("cannot handle signals")?);
+        let sidecar = tokio::select! {
+            sidecar = Sidecar::start(config) => sidecar?,
+            _ = &mut signal => return Ok(()),
+        };
+        tokio::select! {
+            _ = &mut signal => {}
+            () = sidecar.failed() => {}
+            () = sidecar.taken_over() => {}
+        }
+        let failure = sidecar.failure();
+        sidecar.shutdown(if failure.is_some() { Duration::ZERO } else { drain }).await;
+        failure.map_or(Ok(()), |failure| Err(failure.into()))
+    })
+}
+
+async fn start(config: SidecarConfig) -> anyhow::Result<RunningSidecar> {
+    let tasks = Tasks::new();
+    let end = tasks.token().drop_guard();
+    let (metrics, readiness) = (Metrics::new(), Readiness::new());
+    let attached = readiness.block("attached to the cluster");
+    let registered = readiness.block("registered with a gateway");
+    let mut sockets = StartupSockets::open(&config).await?;
+    let ownership = SocketOwnership::new(!sockets.is_successor());
+    let (listeners, listen) = bind(&config, &mut sockets)?;
+    let capture = CaptureSockets::open(&config, &mut sockets)?;
+    let dns = capture.dns_addrs();
+    let telemetry = telemetry(&config, &metrics, &readiness, (&tasks, &mut sockets, &ownership))?;
+    let data = DataThread::start().context("cannot start the data thread")?;
+    // the application may have to call others to answer its callers, so its own calls are drained last
+    let (incoming, drain) = Drain::new();
+    let (outgoing, outbound_drain) = Drain::new();
+    let admission = OutboundAdmission::new(&config.limits, outbound_drain, tasks.token().child_token());
+    metrics.registry(|registry| admission.metrics.register(registry));
+    // what is not the mesh's needs no gateway
+    let capture = capture.begin(&config.capture, &admission, (&data, &tasks, &ownership), &metrics)?;
+    let overlay = overlay(&config, &data, sockets.is_successor()).await?;
+    metrics.registry(|registry| overlay.metrics().register(registry));
+    let credential = credential(&config)?;
+    let direct = direct(credential.as_ref(), overlay.local_addr());
+    let refusing = RefusingPorts::find(&config, &AppConnector::new(&config)).await;
+    let served = served(&config, &refusing);
+    let service_health = ServedHealth::new(&served);
+    let joined = join(&config, (credential, served), direct.clone(), &overlay, sockets.lock()).await?;
+    drop(attached);
+
+    let (svid, bundles) = (joined.svid().clone(), joined.bundles().clone());
+    let tls = server_config(&svid, &bundles, &[alpn::DATA], ClientAuth::Required, None)?;
+    let over = overlay.clone();
+    let settings = config.transport.clone();
+    let endpoint = data.run(move || OverlayEndpoint::new(&over, Some(tls), &settings)).await??;
+    let prober = overlay.run_prober(tasks.token());
+    tasks.spawn_critical_on(data.handle(), "prober", prober);
+    let identity = svid.current().id().clone();
+    let client_metrics = ClientMetrics::default();
+    metrics.registry(|registry| client_metrics.register(registry));
+    let control_config = ControlConfig {
+        metrics: client_metrics,
+        dry_runs: admission.metrics.dry_runs.clone(),
+        cluster_names: admission.metrics.cluster_names.clone(),
+        ..ControlConfig::default()
+    };
+    let control = ControlClient::start(joined, endpoint.clone(), &overlay, control_config, &tasks);
+    tasks.spawn_critical("registration", control::registration(control.status(), registered, tasks.token()));
+
+    let served = watch::Sender::new(Arc::new(config.serve.clone()));
+    let served_now = served.subscribe();
+    tasks
+        .spawn("exposed services", exposure_check::watch(served.subscribe(), control.clone(), tasks.token()));
+
+    let parts = DataPathBuilder {
+        config: &config,
+        overlay: &overlay,
+        endpoint: &endpoint,
+        control: &control,
+        direct,
+        admission: &admission,
+        drain: &drain,
+        refusing: &refusing,
+        service_health,
+        served,
+        tasks: &tasks,
+        readiness: &readiness,
+        ownership: &ownership,
+    };
+    let quiescence = parts.start(&data, listeners, capture, &metrics);
+    let hot_restart = SidecarHotRestart::new(sockets, config.state_dir.clone(), ownership.clone());
+    tasks.spawn(
+        "succession",
+        until(tasks.token(), hot_restart.run(readiness.clone(), control.clone(), drain)),
+    );
+    tasks.spawn("readiness", log_when_ready(readiness.clone(), control.workload(), tasks.token()));
+    Ok(RunningSidecar {
+        overlay: overlay.local_addr(),
+        listen,
+        dns,
+        telemetry,
+        workload: control.workload(),
+        cluster: control.cluster(),
+        identity,
+        metrics,
+        readiness,
+        control,
+        endpoint,
+        incoming,
+        outgoing,
+        served: served_now,
+        ownership,
+        force_close: admission.force_close,
+        quiescence,
+        tasks,
+        data,
+        _end: end,
+    })
+}
+
+async fn log_when_ready(readiness: Readiness, workload: WorkloadId, end: CancellationToken) {
+    tokio::select! {
+        () = readiness.wait() => tracing::info!(target: LOG_TARGET, %workload, "the sidecar is ready"),
+        () = end.cancelled() => {}
+    }
+}
+
+/// The listeners, each with its place in the configuration, and what they are bound to.
+type BoundListeners = (ConfiguredListeners, Vec<(ListenSpec, SocketAddr)>);
+/// Those for connections, and those for datagrams.
+type ConfiguredListeners = (Vec<(ListenSpec, TcpListener)>, Vec<(ListenSpec, UdpSocket)>);
+
+fn bind(config: &SidecarConfig, sockets: &mut StartupSockets) -> anyhow::Result<BoundListeners> {
+    let (mut listeners, mut datagrams, mut addrs) = (Vec::new(), Vec::new(), Vec::new());
+    for spec in &config.listen {
+        let (name, addr) = (format!("listen {spec}"), spec.addr);
+        let bound = if spec.udp {
+            let socket = sockets.udp(name, addr, || udp::bind(addr));
+            let socket = socket.map_err(|source| bind_error("a service", "--listen", addr, source))?;
+            let bound = socket.local_addr();
+            datagrams.push((spec.clone(), socket));
+            bound
+        } else {
+            let listener = sockets.tcp("a service", "--listen", name, addr)?;
+            let bound = listener.local_addr();
+            listeners.push((spec.clone(), listener));
+            bound
+        };
+        addrs.push((spec.clone(), bound.context("cannot read a listener's address")?));
+    }
+    Ok(((listeners, datagrams), addrs))
+}
+
+fn telemetry(
+    config: &SidecarConfig,
+    metrics: &Metrics,
+    readiness: &Readiness,
+    (tasks, sockets, ownership): (&Tasks, &mut StartupSockets, &SocketOwnership),
+) -> anyhow::Result<Option<SocketAddr>> {
+    let Some(addr) = config.telemetry else { return Ok(None) };
+    let listener = sockets.tcp("telemetry", "--telemetry", "telemetry".to_owned(), addr)?;
+    let server = TelemetryServer::from_listener(listener, metrics.clone(), readiness.clone())?;
+    let bound = server.local_addr();
+    tasks.spawn_critical("telemetry", serve_while_owner(server, ownership.clone(), tasks.token()));
+    Ok(Some(bound))
+}
+
+/// Serves telemetry while it is this process' turn: two that accept from one socket would answer by chance.
+async fn serve_while_owner(
+    server: TelemetryServer,
+    ownership: SocketOwnership,
+    end: CancellationToken,
+) -> io::Result<()> {
+    if !ownership.acquired(&end).await {
+        return Ok(());
+    }
+    let stop = end.child_token();
+    let mut serving = std::pin::pin!(server.serve(stop.clone()));
+    tokio::select! {
+        ended = &mut serving => return ended,
+        () = ownership.released() => stop.cancel(),
+    }
+    serving.await?;
+    end.cancelled().await;
+    Ok(())
+}
+
+/// The overlay on the address that is configured; if this process takes over, another port will do: that of the process before is
+/// in use until it ends.
+async fn overlay(config: &SidecarConfig, data: &DataThread, successor: bool) -> anyhow::Result<Overlay> {
+    let bind = async |addr: SocketAddr| {
+        let settings = config.transport.clone();
+        data.run(move || Overlay::bind(addr, &settings)).await
+    };
+    let addr = config.overlay;
+    let bound = match bind(addr).await? {
+        Err(error) if successor && error.kind() == ErrorKind::AddrInUse => {
+            let free = SocketAddr::new(addr.ip(), 0);
+            tracing::info!(target: LOG_TARGET, overlay = %addr, "the process before still has the overlay's port, this one takes a free one");
+            bind(free).await?
+        }
+        bound => bound,
+    };
+    Ok(bound.map_err(|source| bind_error("the overlay", "--overlay", addr, source))?)
+}
+
+/// Does `work` until `end`.
+async fn until(end: CancellationToken, work: impl Future<Output = ()>) {
+    tokio::select! {
+        () = work => {}
+        () = end.cancelled() => {}
+    }
+}
+
+/// What is registered at first.
+fn served(config: &SidecarConfig, refusing: &RefusingPorts) -> Vec<ServedService> {
+    let served = |(name, ports)| {
+        let health = health::initial_health(config, refusing, &name);
+        ServedService { name, ports, health }
+    };
+    config.services().into_iter().map(served).collect()
+}
+
+async fn join(
+    config: &SidecarConfig,
+    (credential, serve): (Option<JoinCredential>, Vec<ServedService>),
+    direct: Vec<SocketAddr>,
+    overlay: &Overlay,
+    lock: Option<Arc<DirLock>>,
+) -> anyhow::Result<JoinedSidecar> {
+    let client = WorkloadConfig {
+        credential,
+        state_dir: config.state_dir.clone(),
+        lock,
+        serve,
+        instance: config.instance.clone(),
+        locality: config.locality(),
+        weight: config.weight,
+        overlay: direct,
+    };
+    Ok(bootstrap(client, overlay.local_addr().ip(), &config.transport).await?)
+}
+
+/// Where sidecars of the cluster may reach this one directly.
+fn direct(credential: Option<&JoinCredential>, overlay: SocketAddr) -> Vec<SocketAddr> {
+    let gateways = credential.map(|credential| credential.pin().gateways).unwrap_or_default();
+    let towards: Vec<SocketAddr> = gateways.iter().filter_map(HostPort::socket_addr).collect();
+    own_addresses(overlay, &towards)
+}
+
+/// What it joins with.
+fn credential(config: &SidecarConfig) -> anyhow::Result<Option<JoinCredential>> {
+    if let (Some(platform), Some(pin)) = (&config.join_with, &config.pin) {
+        let source = platform.source(config.metadata_service);
+        return Ok(Some(JoinCredential::Platform(PlatformCredential { pin: pin.clone(), source })));
+    }
+    Ok(join_token(config)?.map(JoinCredential::Token))
+}
+
+/// The join token, from where the configuration says. A token file that is gone is none if there is a state directory: it may
+/// have been deleted once it was used.
+fn join_token(config: &SidecarConfig) -> anyhow::Result<Option<JoinToken>> {
+    const MAX_FILE: u64 = 64 << 10;
+    if let Some(token) = &config.token {
+        return Ok(Some(token.expose().parse()?));
+    }
+    let Some(path) = &config.token_file else { return Ok(None) };
+    let bytes = match read_limited(path, MAX_FILE) {
+        Err(error) if error.source.kind() == ErrorKind::NotFound && config.state_dir.is_some() => {
+            return Ok(None);
+        }
+        read => read?,
+    };
+    let text = String::from_utf8(bytes).with_context(|| format!("{} is not UTF-8", path.display()))?;
+    Ok(Some(text.trim().parse().with_context(|| format!("cannot use the token in {}", path.display()))?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::SidecarOptions;
+    use causeway_capture::CaptureMode;
+    use causeway_model::ClusterId;
+    use causeway_wire::join_token::{JoinScope, TokenCore};
+    use tokio::io::AsyncReadExt;
+    use tokio::net::TcpStream;
+    use tokio::time::{sleep, timeout};
+
+    fn config(state: &std::path::Path, more: SidecarOptions) -> SidecarConfig {
+        let options = SidecarOptions { state_dir: Some(state.to_owned()), ..more };
+        SidecarConfig::load(None, options).unwrap()
+    }
+
+    #[tokio::test]
+    async fn an_address_that_is_taken_is_named_with_its_flag() {
+        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+        let listen = format!("{}=pay.shop:80", taken.local_addr().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let options = SidecarOptions { listen: vec![listen.parse().unwrap()], ..SidecarOptions::default() };
+        let error = Sidecar::start(config(dir.path(), options)).await.unwrap_err().to_string();
+        assert!(error.contains("--listen"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn an_overlay_address_that_is_taken_is_named_once() {
+        let taken = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let overlay = taken.local_addr().unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let options = SidecarOptions { overlay: Some(overlay), ..SidecarOptions::default() };
+        let error = Sidecar::start(config(dir.path(), options)).await.unwrap_err().to_string();
+        assert!(error.contains("--overlay"), "{error}");
+        assert_eq!(error.matches(&overlay.to_string()).count(), 1, "{error}");
+    }
+
+    #[tokio::test]
+    async fn without_anything_to_join_with_it_says_so() {
+        let dir = tempfile::tempdir().unwrap();
+        let gone = dir.path().join("token");
+        let options = SidecarOptions { token_file: Some(gone), ..SidecarOptions::default() };
+        let error = Sidecar::start(config(dir.path(), options)).await.unwrap_err().to_string();
+        assert!(error.contains("there is nothing to join with"), "{error}");
+    }
+
+    /// A token of a cluster whose gateway is not there.
+    fn token() -> JoinToken {
+        let core = TokenCore {
+            id: [1; 8],
+            secret: [2; 32],
+            cluster: "iad".parse().unwrap(),
+            cluster_id: ClusterId::new(1).unwrap(),
+            trust_domain: "iad.mesh".parse().unwrap(),
+            root_fingerprint: [3; 32],
+            gateways: vec!["127.0.0.1:9".parse().unwrap()],
+            expires_at: u64::MAX,
+        };
+        JoinToken { core, join: JoinScope::Workload(Vec::new()) }
+    }
+
+    #[tokio::test]
+    async fn captured_connections_are_taken_before_any_gateway_has_answered() {
+        // below those that the system chooses: a connection to one of these can meet itself while nobody listens
+        let free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
+        let port = SocketAddr::from(([127, 0, 0, 1], (20_000..30_000).find(free).unwrap()));
+        let dir = tempfile::tempdir().unwrap();
+        let options = SidecarOptions {
+            token: Some(token().to_string().into()),
+            overlay: Some("127.0.0.1:0".parse().unwrap()),
+            ..SidecarOptions::default()
+        };
+        let mut config = config(dir.path(), options);
+        (config.capture.capture, config.capture.outbound_port) = (CaptureMode::Redirect, port.port());
+        (config.capture.capture_udp, config.capture.ipv6) = (false, false);
+        config.capture.dns_listen = vec!["127.0.0.1:0".parse().unwrap()];
+        config.capture.dns_upstream = vec!["127.0.0.1:9".parse().unwrap()];
+        let said = async {
+            let mut connection = loop {
+                match TcpStream::connect(port).await {
+                    Ok(connection) => break connection,
+                    Err(_) => sleep(Duration::from_millis(5)).await,
+                }
+            };
+            connection.read(&mut [0]).await
+        };
+        // no rule brought it here, and whoever takes it says so
+        let said = tokio::select! {
+            started = Sidecar::start(config) => panic!("{started:?}"),
+            said = timeout(Duration::from_secs(20), said) => said.expect("nobody takes it"),
+        };
+        assert_eq!(said.unwrap_err().kind(), ErrorKind::ConnectionReset);
+    }
+}

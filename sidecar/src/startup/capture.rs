@@ -1,0 +1,231 @@
+//! Capture and names, put together: sockets first, which may come from the process before, then what serves them.
+
+use super::control::ControlDiscovery;
+use super::data_thread::DataThread;
+use super::sockets::StartupSockets;
+use super::until;
+use crate::config::{CaptureSpec, SidecarConfig};
+use crate::intercept::{
+    ApplicationPorts, Interceptor, KubernetesIps, MeshHandle, OutboundAdmission, VipListeners, VipSockets,
+};
+use crate::names::{MeshNameResolver, NameTable, WARM_QUEUE_LEN};
+use crate::outbound::{OutboundProxy, OutboundRoute};
+use crate::socket_ownership::SocketOwnership;
+use crate::udp::{self, FlowRoutes, FlowSource, UdpListener};
+use anyhow::Context;
+use causeway_capture::{CaptureMode, CaptureSocketError, TransparentUdp, bind_transparent};
+use causeway_model::Protocol;
+use causeway_runtime::{Metrics, Tasks, bind_error};
+use causeway_wire::control::MAX_SUBSCRIPTIONS;
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+const LOG_TARGET: &str = "causeway_sidecar::start::capture";
+
+/// Subscriptions that are left to `listen`.
+const SPARE_SUBSCRIPTIONS: usize = 256;
+
+/// The sockets of capture and names.
+pub(super) struct CaptureSockets {
+    tcp: Vec<TcpListener>,
+    udp: Vec<UdpSocket>,
+    dns: causeway_dns::DnsSockets,
+    vips: VipSockets,
+}
+
+/// Capture and names while the sidecar joins: what is not the mesh's is served, and the rest waits for [`serve`](Self::serve).
+pub(super) struct CaptureServices {
+    interceptor: Arc<Interceptor>,
+    udp: Vec<UdpSocket>,
+    resolver: MeshNameResolver,
+    vips: VipSockets,
+}
+
+/// The data thread, where they are served, and whose turn it is.
+type DataPathContext<'a> = (&'a DataThread, &'a Tasks, &'a SocketOwnership);
+
+impl CaptureSockets {
+    /// Those that `config` wants: of the process before, or bound anew.
+    ///
+    /// # Errors
+    /// An address cannot be had, or a privilege is missing.
+    pub(super) fn open(config: &SidecarConfig, sockets: &mut StartupSockets) -> anyhow::Result<Self> {
+        let spec = &config.capture;
+        let (mut tcp, mut transparent, mut refused) = (Vec::new(), Vec::new(), None);
+        for addr in spec.outbound_addresses() {
+            tcp.push(sockets.tcp(
+                "captured connections",
+                "--outbound-port",
+                format!("captured {addr}"),
+                addr,
+            )?);
+            if spec.capture_udp {
+                let bind = || bind_transparent(addr).map_err(bind_failed);
+                transparent.extend(if_permitted(
+                    sockets.udp(format!("captured {addr}/udp"), addr, bind),
+                    &mut refused,
+                )?);
+            }
+        }
+        if let Some(error) = refused {
+            tracing::warn!(target: LOG_TARGET, %error, "UDP to services of the mesh is not captured, only TCP and DNS; set capture-udp = false to turn this warning off");
+        }
+        let mut dns = causeway_dns::DnsSockets { udp: Vec::new(), tcp: Vec::new() };
+        for addr in spec.dns_addresses() {
+            let listener = sockets.tcp("DNS", "--dns-listen", format!("dns {addr}"), addr)?;
+            // a port that the system chose is to be the same for both
+            let bound = listener.local_addr().context("cannot read a listener's address")?;
+            let socket = sockets.udp(format!("dns {addr}/udp"), bound, || udp::bind(bound));
+            dns.udp.push(socket.map_err(|source| bind_error("DNS", "--dns-listen", addr, source))?);
+            dns.tcp.push(listener);
+        }
+        let vips = match spec.capture {
+            CaptureMode::Vip => {
+                let served =
+                    config.serve.iter().map(|serve| (serve.upstream, serve.port.protocol == Protocol::Udp));
+                let application = ApplicationPorts::new(served.collect());
+                VipSockets::new(sockets.inherit(), sockets.offers(), application)
+            }
+            CaptureMode::Redirect | CaptureMode::Listen => VipSockets::default(),
+        };
+        Ok(Self { tcp, udp: transparent, dns, vips })
+    }
+
+    /// Where questions for names are answered.
+    pub(super) fn dns_addrs(&self) -> Vec<SocketAddr> {
+        self.dns.udp.iter().filter_map(|socket| socket.local_addr().ok()).collect()
+    }
+
+    /// Answers questions and takes connections from now on, on the data thread.
+    ///
+    /// # Errors
+    /// The settings of DNS cannot work.
+    pub(super) fn begin(
+        self,
+        spec: &CaptureSpec,
+        admission: &OutboundAdmission,
+        runtime: DataPathContext<'_>,
+        all: &Metrics,
+    ) -> anyhow::Result<CaptureServices> {
+        let Self { tcp, udp, dns, vips } = self;
+        let resolver = MeshNameResolver::default();
+        let kubernetes_ips = match dns.udp.is_empty() {
+            true => None,
+            false => {
+                let lookup = super::dns::start(dns, spec, resolver.clone(), runtime, all)?;
+                KubernetesIps::new(lookup, resolver.addresses())
+            }
+        };
+        let interceptor = Arc::new(Interceptor::new(admission.clone(), spec.outside, kubernetes_ips));
+        let (data, tasks, ownership) = runtime;
+        for listener in tcp {
+            let (interceptor, ownership, end) = (Arc::clone(&interceptor), ownership.clone(), tasks.token());
+            tasks.spawn_on(data.handle(), "captured connections", async move {
+                match ownership.acquired(&end).await {
+                    true => interceptor.listen(listener).await,
+                    false => Ok(()),
+                }
+            });
+        }
+        Ok(CaptureServices { interceptor, udp, resolver, vips })
+    }
+}
+
+fn bind_failed(error: CaptureSocketError) -> io::Error {
+    let kind = match error {
+        CaptureSocketError::NotTransparent { .. } => ErrorKind::PermissionDenied,
+        _ => ErrorKind::Other,
+    };
+    io::Error::new(kind, error)
+}
+
+/// The socket for captured datagrams; none if this process lacks the privilege, which connections and DNS do not need. Then `refused` says
+/// so, once for the sockets of both families.
+fn if_permitted(
+    socket: io::Result<UdpSocket>,
+    refused: &mut Option<io::Error>,
+) -> anyhow::Result<Option<UdpSocket>> {
+    match socket {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            refused.get_or_insert(error);
+            Ok(None)
+        }
+        socket => socket
+            .map(Some)
+            .context("cannot take captured datagrams; capture-udp = false captures connections only"),
+    }
+}
+
+impl CaptureServices {
+    /// Serves what is the mesh's, too.
+    pub(super) fn serve(
+        self,
+        spec: &CaptureSpec,
+        (discovery, outbound): (Arc<ControlDiscovery>, Arc<OutboundProxy>),
+        (data, tasks, ownership): DataPathContext<'_>,
+    ) {
+        if spec.capture == CaptureMode::Listen {
+            return;
+        }
+        let (warm, warmed) = mpsc::channel(WARM_QUEUE_LEN);
+        let remembered = discovery.control().cached_vips();
+        let names = NameTable::new(discovery, MAX_SUBSCRIPTIONS - SPARE_SUBSCRIPTIONS, warm);
+        tasks.spawn_on(data.handle(), "warm names", warm_up(Arc::clone(&outbound), warmed));
+        if spec.capture == CaptureMode::Vip {
+            let runtime = (tasks.clone(), data.handle().clone(), ownership.clone());
+            let listeners = VipListeners::new(Arc::clone(&outbound), runtime, spec.families(), self.vips);
+            let listeners = Arc::new(listeners);
+            names.set_observer(Arc::clone(&listeners) as _);
+            names.restore(remembered);
+            tasks.spawn("inherited names", until(tasks.token(), listeners.inherit(Arc::clone(&names))));
+        }
+        tasks.spawn("names", Arc::clone(&names).run_refresh(tasks.token()));
+        self.resolver.set_table(&names);
+        let mesh = Arc::new(MeshHandle { outbound, names });
+        self.interceptor.set_mesh(Arc::clone(&mesh));
+        for socket in self.udp {
+            let (mesh, ownership, end) = (Arc::clone(&mesh), ownership.clone(), tasks.token());
+            tasks.spawn_on(data.handle(), "captured datagrams", async move {
+                if !ownership.acquired(&end).await {
+                    return Ok(());
+                }
+                let source = FlowSource::transparent(TransparentUdp::from_std(socket)?);
+                let outbound = Arc::clone(&mesh.outbound);
+                UdpListener::new(&outbound, source, FlowRoutes::ByAddress(mesh))
+                    .run(ownership.released())
+                    .await;
+                io::Result::Ok(())
+            });
+        }
+    }
+}
+
+/// Makes connections ready for names as they are asked for.
+async fn warm_up(outbound: Arc<OutboundProxy>, mut names: mpsc::Receiver<Arc<crate::names::ActiveName>>) {
+    while let Some(name) = names.recv().await {
+        let port = name.ports().and_then(|ports| ports.iter().next());
+        if let Some(port) = port {
+            outbound.preconnect(&OutboundRoute::to(&name, port.key()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_the_privilege_only_datagrams_are_not_captured() {
+        let addr: SocketAddr = "127.0.0.1:15001".parse().unwrap();
+        let source = || io::Error::from_raw_os_error(libc::EPERM);
+        let denied = |addr| bind_failed(CaptureSocketError::NotTransparent { addr, source: source() });
+        let mut refused = None;
+        for addr in [addr, "[::1]:15001".parse().unwrap()] {
+            assert!(if_permitted(Err(denied(addr)), &mut refused).unwrap().is_none());
+        }
+        assert!(refused.take().is_some_and(|first| first.to_string().contains("127.0.0.1:15001")));
+        assert!(if_permitted(Err(bind_failed(CaptureSocketError::InUse { addr })), &mut refused).is_err());
+    }
+}

@@ -1,0 +1,124 @@
+//! What the data path needs of the control plane, in the form in which it needs it.
+
+use crate::config::services;
+use crate::membership::{InstanceDiscovery, ServiceWatch};
+use crate::served_services::ServedPorts;
+use causeway_control::{
+    ControlClient, ControlStatus, ExportedDomains, RegistrationError, ServedPolicies, ServiceSubscription,
+};
+use causeway_model::{ClusterId, PortSet, ServiceName, WorkloadId};
+use causeway_policy::{AccessRules, InboundPolicy};
+use causeway_runtime::{ReadyGuard, Tasks};
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+/// [`InstanceDiscovery`] by a control connection.
+pub(super) struct ControlDiscovery {
+    control: ControlClient,
+    /// Keeps the services in use.
+    subscriptions: Mutex<BTreeMap<ServiceName, ServiceSubscription>>,
+}
+
+impl ControlDiscovery {
+    pub(super) fn new(control: ControlClient) -> Self {
+        Self { control, subscriptions: Mutex::default() }
+    }
+
+    /// The control connections.
+    pub(super) fn control(&self) -> &ControlClient {
+        &self.control
+    }
+
+    /// Uses `service` from now on.
+    pub(super) fn subscribe(&self, service: &ServiceName) -> ServiceWatch {
+        let mut subscriptions = self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner);
+        let subscription =
+            subscriptions.entry(service.clone()).or_insert_with(|| self.control.subscribe(service));
+        subscription.receiver()
+    }
+}
+
+impl InstanceDiscovery for ControlDiscovery {
+    fn gone(&self, cluster: ClusterId, instance: WorkloadId) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        let watch = self.control.watch_instance(cluster, instance);
+        Box::pin(async move { watch.gone().await })
+    }
+}
+
+/// Drops `guard` once a gateway holds the registration; ends only if gateways refuse it, for then waiting does not help.
+///
+/// # Errors
+/// Why the workload may not serve what it is to serve.
+pub(super) async fn registration(
+    mut state: watch::Receiver<ControlStatus>,
+    guard: ReadyGuard,
+    token: CancellationToken,
+) -> Result<(), RegistrationError> {
+    let mut guard = Some(guard);
+    loop {
+        let (registered, refused) = {
+            let state = state.borrow_and_update();
+            (state.registered, state.registration_error.clone())
+        };
+        if let Some(error) = refused {
+            return Err(error);
+        }
+        if registered {
+            drop(guard.take());
+        }
+        tokio::select! {
+            () = token.cancelled() => return Ok(()),
+            changed = state.changed() => if changed.is_err() { token.cancelled().await },
+        }
+    }
+}
+
+/// The rules of each service that is served, as far as its access policies are known.
+fn rules(
+    served: &BTreeMap<ServiceName, PortSet>,
+    access: &ServedPolicies,
+) -> BTreeMap<ServiceName, AccessRules> {
+    let known = served.keys().filter_map(|service| {
+        let entry = access.get(service)?;
+        let policies = entry.policies.iter().map(|(name, policy)| (name, policy));
+        let clusters = Arc::new(entry.clusters.iter().cloned().collect());
+        Some((service.clone(), AccessRules::for_service(service, policies, clusters)))
+    });
+    known.collect()
+}
+
+/// The policy on inbound streams, as exports and access policies change.
+pub(super) fn policy(
+    control: &ControlClient,
+    mut served: ServedPorts,
+    tasks: &Tasks,
+) -> watch::Receiver<Arc<InboundPolicy>> {
+    let own = control.cluster().trust_domain;
+    let (mut exported, mut access) = (control.exported(), control.access());
+    let compile = move |exported: &mut watch::Receiver<ExportedDomains>,
+                        access: &mut watch::Receiver<Arc<ServedPolicies>>,
+                        served: &mut ServedPorts| {
+        let served = services(&served.borrow_and_update());
+        // in the order in which gateways tell them the other way round: what is closed and then exported is never seen open
+        let exports = BTreeMap::clone(&exported.borrow_and_update());
+        let rules = rules(&served, &access.borrow_and_update());
+        Arc::new(InboundPolicy::new(own.clone(), served, exports, rules))
+    };
+    let (sender, policy) = watch::channel(compile(&mut exported, &mut access, &mut served));
+    let stop = tasks.token();
+    tasks.spawn("inbound policy", async move {
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                changed = exported.changed() => if changed.is_err() { return },
+                changed = access.changed() => if changed.is_err() { return },
+                changed = served.changed() => if changed.is_err() { return },
+            }
+            sender.send_replace(compile(&mut exported, &mut access, &mut served));
+        }
+    });
+    policy
+}

@@ -1,0 +1,55 @@
+//! The DNS server, which answers before the sidecar is a member of its cluster: names outside the mesh at once, the mesh's as soon as
+//! there is somebody to ask.
+
+use super::data_thread::DataThread;
+use crate::config::CaptureSpec;
+use crate::names::MeshNameResolver;
+use crate::socket_ownership::SocketOwnership;
+use causeway_dns::{ClusterIpLookup, DnsMetrics, DnsServer, DnsSockets};
+use causeway_runtime::{Metrics, Tasks};
+use std::io;
+use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
+
+/// Starts it on the data thread, and returns what finds Services of the Kubernetes cluster by their addresses.
+///
+/// # Errors
+/// Its settings cannot work.
+pub(super) fn start(
+    sockets: DnsSockets,
+    spec: &CaptureSpec,
+    resolver: MeshNameResolver,
+    (data, tasks, ownership): (&DataThread, &Tasks, &SocketOwnership),
+    all: &Metrics,
+) -> anyhow::Result<ClusterIpLookup> {
+    let metrics = DnsMetrics::default();
+    all.registry(|registry| metrics.register(registry));
+    let server = DnsServer::from_sockets(sockets, &spec.dns(), Arc::new(resolver), metrics)?;
+    let cluster_ips = server.cluster_ips();
+    let (ownership, end) = (ownership.clone(), tasks.token());
+    tasks.spawn_on(data.handle(), "dns", async move {
+        match ownership.acquired(&end).await {
+            true => serve_while_owner(server, &ownership, &end).await,
+            false => Ok(()),
+        }
+    });
+    Ok(cluster_ips)
+}
+
+/// Answers while it is this process' turn: with `--capture vip`, what one that is about to end brings into use nobody would listen on.
+async fn serve_while_owner(
+    server: DnsServer,
+    ownership: &SocketOwnership,
+    end: &CancellationToken,
+) -> io::Result<()> {
+    let stop = end.child_token();
+    let mut serving = std::pin::pin!(server.serve(stop.clone()));
+    let ended = tokio::select! {
+        ended = &mut serving => ended,
+        () = ownership.released() => {
+            stop.cancel();
+            serving.await
+        }
+    };
+    ended.map_err(|error| io::Error::other(error.to_string()))
+}

@@ -1,0 +1,94 @@
+//! The files that a configuration names, looked at without a start. What a platform mounts is not among them: a manifest can be checked
+//! elsewhere.
+
+use super::join_token;
+use crate::config::SidecarConfig;
+use causeway_capture::CaptureMode;
+use causeway_control::has_identity;
+use causeway_runtime::{ConfigError, ConfigErrors};
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Whether the files that `config` names can be used as a start would.
+///
+/// # Errors
+/// All that cannot.
+pub fn check_files(config: &SidecarConfig) -> Result<(), ConfigErrors> {
+    let resolv_conf = (config.capture.capture != CaptureMode::Listen
+        && config.capture.dns_upstream.is_empty())
+    .then_some(&config.capture.dns_resolv_conf);
+    let token = match join_token(config) {
+        Err(error) => Some(format!("{error:#}")),
+        Ok(None) if config.token_file.is_some() => missing_token_problem(config),
+        Ok(_) => None,
+    };
+    let files = [
+        ("token-file", config.token_file.clone(), token),
+        (
+            "issuer-ca-file",
+            config.issuer_ca_file.clone(),
+            config.issuer_ca_file.as_deref().and_then(read_problem),
+        ),
+        ("dns-resolv-conf", resolv_conf.cloned(), resolv_conf.and_then(|path| read_problem(path))),
+    ];
+    let errors: Vec<ConfigError> = files.into_iter().filter_map(mistake).collect();
+    if errors.is_empty() { Ok(()) } else { Err(ConfigErrors { path: PathBuf::new(), errors }) }
+}
+
+fn mistake((key, path, problem): (&str, Option<PathBuf>, Option<String>)) -> Option<ConfigError> {
+    let value = path.map(|path| format!("{:?}", path.display().to_string()));
+    problem.map(|problem| ConfigError { key: key.to_owned(), value, problem, line: None })
+}
+
+/// That there is nothing to join with but a file that is not there.
+fn missing_token_problem(config: &SidecarConfig) -> Option<String> {
+    match &config.state_dir {
+        Some(dir) if has_identity(dir) => None,
+        Some(dir) => Some(format!(
+            "there is no such file, and no identity in {} yet: write a token of `causeway token create` there",
+            dir.display()
+        )),
+        None => Some("there is no such file: write a token of `causeway token create` there".to_owned()),
+    }
+}
+
+fn read_problem(path: &Path) -> Option<String> {
+    File::open(path)
+        .and_then(|file| file.metadata())
+        .and_then(|metadata| is_file(&metadata))
+        .err()
+        .map(|error| format!("cannot be read: {error}"))
+}
+
+fn is_file(metadata: &std::fs::Metadata) -> io::Result<()> {
+    if metadata.is_dir() { Err(io::ErrorKind::IsADirectory.into()) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::SidecarOptions;
+
+    #[test]
+    fn files_that_are_not_there_are_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let (state, gone) = (dir.path().join("state"), dir.path().join("gone"));
+        let config = |text: String| {
+            SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap()
+        };
+        let text = format!("state-dir = {state:?}\ntoken-file = {gone:?}\nissuer-ca-file = {gone:?}");
+        let errors = check_files(&config(text.clone())).unwrap_err();
+        let keys: Vec<&str> = errors.errors.iter().map(|mistake| mistake.key.as_str()).collect();
+        assert_eq!(keys, ["token-file", "issuer-ca-file"], "{errors}");
+        assert!(errors.to_string().contains("causeway token create"), "{errors}");
+        // a token may be deleted once it was used
+        std::fs::create_dir(&state).unwrap();
+        std::fs::write(state.join("identity.pem"), "").unwrap();
+        std::fs::write(&gone, "no token").unwrap();
+        let errors = check_files(&config(text.clone())).unwrap_err();
+        assert!(errors.errors.len() == 1 && !errors.to_string().contains("no token"), "{errors}");
+        std::fs::remove_file(&gone).unwrap();
+        assert!(check_files(&config(format!("state-dir = {state:?}\ntoken-file = {gone:?}"))).is_ok());
+    }
+}

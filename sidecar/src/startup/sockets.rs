@@ -1,0 +1,139 @@
+//! The listening sockets of a start: from the process before where there is one, bound anew otherwise, and offered to the next.
+
+use crate::config::SidecarConfig;
+use crate::intercept::{InheritedVipSockets, VIP_SOCKET_PREFIX};
+use anyhow::Context;
+use causeway_runtime::files::{create_private_dir, lock_dir};
+use causeway_runtime::{DirLock, HandoverSet, HandoverSocket, Predecessor, bind_tcp, take_over};
+use std::io;
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::path::Path;
+use std::sync::Arc;
+
+const LOG_TARGET: &str = "causeway_sidecar::start::sockets";
+
+/// Where sockets come from, and to whom they go.
+#[derive(Debug, Default)]
+pub(super) struct StartupSockets {
+    predecessor: Option<Predecessor>,
+    offers: Option<HandoverSet>,
+    lock: Option<Arc<DirLock>>,
+    /// Sockets of virtual addresses, if they are of use.
+    inherited: Option<InheritedVipSockets>,
+}
+
+impl StartupSockets {
+    /// Locks the state directory, if there is one, with the process that runs there, if it hands over.
+    ///
+    /// # Errors
+    /// Another process has the directory and keeps it.
+    pub(super) async fn open(config: &SidecarConfig) -> anyhow::Result<Self> {
+        let Some(dir) = &config.state_dir else { return Ok(Self::default()) };
+        create_private_dir(dir)?;
+        let mut predecessor = if config.handover { predecessor(dir).await } else { None };
+        let lock = Arc::new(match &mut predecessor {
+            Some(process) => process.lock(dir)?,
+            None => lock_dir(dir)?,
+        });
+        let offers = config.handover.then(|| HandoverSet::new(Arc::clone(&lock)));
+        Ok(Self { predecessor, offers, lock: Some(lock), inherited: None })
+    }
+
+    /// Whether this process takes the work of another one over.
+    pub(super) fn is_successor(&self) -> bool {
+        self.predecessor.is_some()
+    }
+
+    /// The lock of the state directory, if there is one.
+    pub(super) fn lock(&self) -> Option<Arc<DirLock>> {
+        self.lock.clone()
+    }
+
+    /// A listener on `addr`, used for `name`; `flag` is how to choose another address.
+    ///
+    /// # Errors
+    /// The address cannot be had.
+    pub(super) fn tcp(
+        &mut self,
+        what: &'static str,
+        flag: &'static str,
+        name: String,
+        addr: SocketAddr,
+    ) -> anyhow::Result<TcpListener> {
+        let taken = self.predecessor.as_mut().and_then(|process| process.tcp(&name, addr));
+        let listener = taken.map_or_else(|| bind_tcp(what, flag, addr), Ok)?;
+        if let Some(offers) = &self.offers {
+            let shared =
+                listener.try_clone().with_context(|| format!("cannot share the listener on {addr}"))?;
+            offers.add(name, HandoverSocket::Tcp(shared))?;
+        }
+        Ok(listener)
+    }
+
+    /// A UDP socket on `addr`, used for `name`, by `bind` unless the process before has it.
+    ///
+    /// # Errors
+    /// What `bind` says.
+    pub(super) fn udp(
+        &mut self,
+        name: String,
+        addr: SocketAddr,
+        bind: impl FnOnce() -> io::Result<UdpSocket>,
+    ) -> io::Result<UdpSocket> {
+        let taken = self.predecessor.as_mut().and_then(|process| process.udp(&name, addr));
+        let socket = taken.map_or_else(bind, Ok)?;
+        if let Some(offers) = &self.offers {
+            offers.add(name, HandoverSocket::Udp(socket.try_clone()?)).map_err(io::Error::other)?;
+        }
+        Ok(socket)
+    }
+
+    /// The sockets of virtual addresses that the process before uses, and will have used when it leaves.
+    pub(super) fn inherit(&mut self) -> InheritedVipSockets {
+        let inherited = InheritedVipSockets::new(self.take_vip_sockets());
+        self.inherited = Some(inherited.clone());
+        inherited
+    }
+
+    fn take_vip_sockets(&mut self) -> Vec<(SocketAddr, HandoverSocket)> {
+        let Some(process) = &mut self.predecessor else { return Vec::new() };
+        let there = process.remaining().filter(|(name, _)| name.starts_with(VIP_SOCKET_PREFIX));
+        let there: Vec<_> = there.map(|(name, addr)| (name.to_owned(), addr)).collect();
+        let mut take = |name: &str, addr| {
+            let tcp = process.tcp(name, addr).map(HandoverSocket::Tcp);
+            tcp.or_else(|| process.udp(name, addr).map(HandoverSocket::Udp))
+        };
+        there.iter().filter_map(|(name, addr)| Some((*addr, take(name, *addr)?))).collect()
+    }
+
+    /// Where sockets that are bound later are offered to the next process, if they are.
+    pub(super) fn offers(&self) -> Option<HandoverSet> {
+        self.offers.clone()
+    }
+
+    /// The process before, what comes of it, and what goes to the next.
+    pub(super) fn into_parts(
+        self,
+    ) -> (Option<Predecessor>, Option<InheritedVipSockets>, Option<HandoverSet>) {
+        (self.predecessor, self.inherited, self.offers)
+    }
+}
+
+async fn predecessor(dir: &Path) -> Option<Predecessor> {
+    match take_over(dir).await {
+        Ok(Some(process)) => {
+            tracing::info!(
+                target: LOG_TARGET,
+                pid = process.pid(),
+                "taking over from the process that runs with this state directory"
+            );
+            Some(process)
+        }
+        Ok(None) => None,
+        Err(error) => {
+            // if it runs, it has the lock, which says so
+            tracing::warn!(target: LOG_TARGET, %error, reason = error.reason(), "cannot take over from the process that runs with this state directory");
+            None
+        }
+    }
+}

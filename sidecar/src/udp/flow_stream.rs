@@ -1,0 +1,144 @@
+//! The stream of a flow once it is opened: capsules both ways, and the end.
+
+use super::outbox::FlowOutbox;
+use super::sink::FlowSink;
+use crate::access_log::ByteMeter;
+use crate::relay::{RelayEnd, RelayStream};
+use bytes::Bytes;
+use causeway_runtime::Drain;
+use causeway_transport::{RecvStream, SendStream};
+use causeway_wire::CloseCode;
+use causeway_wire::datagram::CapsuleDecoder;
+use std::pin::pin;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// How much of the stream is read at a time.
+const READ_CHUNK_BYTES: usize = 64 << 10;
+/// How long a flow may be quiet while the sidecar drains: long enough for an answer over any distance.
+const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often a flow's record is told how many bytes it carried.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How a flow ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FlowEnd {
+    /// The peer ended it.
+    Done,
+    /// Nothing was carried for as long as a flow may be quiet.
+    Idle,
+    /// The peer reset it, or the connection is gone.
+    Relay(RelayEnd),
+    /// The peer broke the protocol.
+    ProtocolViolation,
+}
+
+impl FlowEnd {
+    fn of(end: RelayEnd) -> Self {
+        match end {
+            RelayEnd::Stream(code) if code == u64::from(CloseCode::Done.code()) => Self::Done,
+            end => Self::Relay(end),
+        }
+    }
+}
+
+/// What is written to a flow's stream. Cancelling a write loses nothing.
+#[derive(Debug, Default)]
+pub(super) struct CapsuleWriter {
+    rest: Vec<Bytes>,
+}
+
+impl CapsuleWriter {
+    /// Begins with `first`.
+    pub(super) fn new(first: Bytes) -> Self {
+        Self { rest: vec![first] }
+    }
+
+    /// Writes what waits, and what comes to wait, until the stream takes no more. Cancel safe.
+    pub(super) async fn run(&mut self, send: &mut SendStream, outbox: &FlowOutbox) -> RelayEnd {
+        loop {
+            let capsules = outbox.capsules();
+            if !capsules.is_empty() {
+                self.rest.push(capsules);
+            }
+            if self.rest.is_empty() {
+                outbox.wait().await;
+                continue;
+            }
+            match send.write_chunks(&mut self.rest).await {
+                Ok(written) => drop(self.rest.drain(..written.chunks)),
+                Err(error) => return error.into(),
+            }
+        }
+    }
+}
+
+/// What a flow is besides its stream.
+pub(super) struct FlowContext<'a> {
+    pub(super) outbox: &'a FlowOutbox,
+    pub(super) sink: &'a FlowSink,
+    /// Its record's count of bytes.
+    pub(super) meter: &'a ByteMeter,
+    /// How long it may be quiet.
+    pub(super) idle: Duration,
+    pub(super) drain: &'a Drain,
+}
+
+/// Carries capsules both ways until the flow ends, and ends the stream if that is this side's part.
+pub(super) async fn relay_capsules(
+    stream: &mut RelayStream,
+    mut writer: CapsuleWriter,
+    context: &FlowContext<'_>,
+) -> FlowEnd {
+    let (send, recv) = stream.halves();
+    let end = tokio::select! {
+        end = writer.run(send, context.outbox) => FlowEnd::of(end),
+        end = read(recv, context.sink) => end,
+        () = context.wait_idle() => FlowEnd::Idle,
+    };
+    match end {
+        FlowEnd::Done | FlowEnd::Idle => stream.stop_and_finish(CloseCode::Done),
+        FlowEnd::ProtocolViolation => stream.abort(CloseCode::ProtocolViolation),
+        FlowEnd::Relay(_) => stream.abort(CloseCode::Done),
+    }
+    end
+}
+
+async fn read(recv: &mut RecvStream, sink: &FlowSink) -> FlowEnd {
+    let mut decoder = CapsuleDecoder::new();
+    loop {
+        let chunk = match recv.read_chunk(READ_CHUNK_BYTES, true).await {
+            Ok(Some(chunk)) => chunk,
+            Ok(None) => return FlowEnd::Done,
+            Err(error) => return FlowEnd::of(error.into()),
+        };
+        decoder.push(&chunk.bytes);
+        let now = Instant::now();
+        loop {
+            match decoder.next_payload() {
+                Ok(Some(payload)) => sink.deliver(&payload, now),
+                Ok(None) => break,
+                Err(_) => return FlowEnd::ProtocolViolation,
+            }
+        }
+    }
+}
+
+impl FlowContext<'_> {
+    /// Resolves when nothing was carried for as long as a flow may be quiet, or for a moment while the sidecar drains: then
+    /// nobody would know otherwise that a flow is over. Tells the record of what is carried meanwhile.
+    async fn wait_idle(&self) {
+        let mut draining = pin!(self.drain.started());
+        loop {
+            let limit = if self.drain.is_draining() { self.idle.min(DRAIN_IDLE_TIMEOUT) } else { self.idle };
+            let left = limit.saturating_sub(self.sink.activity.idle_for());
+            if left.is_zero() {
+                return;
+            }
+            tokio::select! {
+                () = sleep(left.min(REPORT_INTERVAL)) => self.sink.counts.report_to(self.meter),
+                () = &mut draining, if !self.drain.is_draining() => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Polls that only happen when they may come to something.
+//!
+//! One task carries both ways of a connection and watches for what may end it. Whatever wakes the task, it would ask all of them again:
+//! each costs locks of its own, for an answer that is known.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
+
+/// What is polled through it rings it when there is something new, and is passed over until then.
+#[derive(Debug)]
+pub(crate) struct WakeFilter {
+    flag: Arc<WakeFlag>,
+    /// Rings it.
+    waker: Waker,
+    /// It was asked, and had nothing.
+    pending: bool,
+}
+
+/// What is woken in the task's stead, and wakes it.
+#[derive(Debug)]
+struct WakeFlag {
+    woken: AtomicBool,
+    task: Mutex<Waker>,
+}
+
+impl WakeFilter {
+    pub(crate) fn new() -> Self {
+        let task = Mutex::new(Waker::noop().clone());
+        let flag = Arc::new(WakeFlag { woken: AtomicBool::new(false), task });
+        Self { waker: Waker::from(Arc::clone(&flag)), flag, pending: false }
+    }
+
+    /// Polls by `poll`, unless that had nothing the last time and has woken nobody since.
+    pub(crate) fn poll<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        poll: impl FnOnce(&mut Context<'_>) -> Poll<T>,
+    ) -> Poll<T> {
+        let moved = self.flag.register(cx.waker());
+        let woken = self.flag.woken.swap(false, Ordering::AcqRel);
+        if self.pending && !woken && !moved {
+            return Poll::Pending;
+        }
+        let polled = poll(&mut Context::from_waker(&self.waker));
+        self.pending = polled.is_pending();
+        polled
+    }
+
+    /// The next poll asks in any case: somebody else has asked meanwhile, and is woken instead.
+    pub(crate) fn force_next_poll(&mut self) {
+        self.pending = false;
+    }
+}
+
+impl WakeFlag {
+    /// Sees to it that `task` is woken from now on; whether it was another one before.
+    fn register(&self, task: &Waker) -> bool {
+        let mut known = self.task();
+        let other = !known.will_wake(task);
+        if other {
+            known.clone_from(task);
+        }
+        other
+    }
+
+    fn task(&self) -> MutexGuard<'_, Waker> {
+        self.task.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Wake for WakeFlag {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.woken.store(true, Ordering::Release);
+        self.task().wake_by_ref();
+    }
+}
+
+/// `future`, which is polled only when it has woken somebody since it was polled last.
+pub(crate) async fn poll_when_woken<T>(mut future: Pin<&mut impl Future<Output = T>>) -> T {
+    let mut filter = WakeFilter::new();
+    poll_fn(|cx| filter.poll(cx, |cx| future.as_mut().poll(cx))).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::pin::pin;
+    use std::sync::atomic::AtomicUsize;
+
+    #[derive(Debug, Default)]
+    struct Task(AtomicUsize);
+
+    impl Wake for Task {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Polls `bell` for `task`; whether that asked what is behind it, which has nothing and leaves its waker in `left`.
+    fn asks(filter: &mut WakeFilter, task: &Arc<Task>, left: &mut Option<Waker>) -> bool {
+        let waker = Waker::from(Arc::clone(task));
+        let mut asked = false;
+        let polled: Poll<()> = filter.poll(&mut Context::from_waker(&waker), |cx| {
+            asked = true;
+            *left = Some(cx.waker().clone());
+            Poll::Pending
+        });
+        assert!(polled.is_pending());
+        asked
+    }
+
+    #[test]
+    fn what_has_nothing_is_asked_again_only_when_it_woke_the_task() {
+        let (mut filter, task, mut left) = (WakeFilter::new(), Arc::new(Task::default()), None);
+        assert!(asks(&mut filter, &task, &mut left));
+        assert!(!asks(&mut filter, &task, &mut left));
+        left.take().unwrap().wake();
+        assert_eq!(task.0.load(Ordering::Relaxed), 1);
+        assert!(asks(&mut filter, &task, &mut left));
+        assert!(!asks(&mut filter, &task, &mut left));
+        filter.force_next_poll();
+        assert!(asks(&mut filter, &task, &mut left));
+    }
+
+    #[test]
+    fn another_task_is_woken_from_its_first_poll_on() {
+        let (mut filter, mut left) = (WakeFilter::new(), None);
+        let [before, after] = [(); 2].map(|()| Arc::new(Task::default()));
+        assert!(asks(&mut filter, &before, &mut left));
+        assert!(asks(&mut filter, &after, &mut left));
+        left.take().unwrap().wake();
+        assert_eq!([&before, &after].map(|task| task.0.load(Ordering::Relaxed)), [0, 1]);
+    }
+
+    #[test]
+    fn what_rings_while_it_is_asked_is_asked_again() {
+        let mut filter = WakeFilter::new();
+        let ring = |cx: &mut Context<'_>| -> Poll<()> {
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        };
+        let mut cx = Context::from_waker(Waker::noop());
+        assert!(filter.poll(&mut cx, ring).is_pending());
+        assert!(filter.poll(&mut cx, |_| Poll::Ready(())).is_ready());
+        // one that had something is asked again, for it may have more
+        assert!(filter.poll(&mut cx, |_| Poll::Ready(())).is_ready());
+    }
+
+    #[tokio::test]
+    async fn what_rings_comes_to_its_end() {
+        let end = pin!(async {
+            tokio::task::yield_now().await;
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+            7
+        });
+        let end = tokio::time::timeout(std::time::Duration::from_secs(10), poll_when_woken(end));
+        assert_eq!(end.await.unwrap(), 7);
+    }
+}
